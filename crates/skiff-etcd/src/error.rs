@@ -61,6 +61,8 @@ impl From<std::io::Error> for Error {
 /// The code with which a node refuses requests once it is *superseded*: a restore or a recovery has
 /// replaced its cluster with a new one.
 const SUPERSEDED: &str = "EOTHERINSTANCE";
+/// The code with which a leader refuses commands that it cannot store, although it has space.
+const UNWRITABLE: &str = "EUNWRITABLE";
 
 impl From<CommandError> for Error {
     fn from(error: CommandError) -> Self {
@@ -71,6 +73,9 @@ impl From<CommandError> for Error {
             CommandError::NotLeader { .. } | CommandError::Timeout { .. } => Self::NoLeader,
             CommandError::Stopped { .. } => Self::Stopped,
             _ if error.code() == SUPERSEDED => Self::Stopped,
+            _ if error.code() == UNWRITABLE => {
+                Self::other(Code::Unavailable, format_args!("skiff: {error}"))
+            }
             CommandError::Busy { .. } => Self::TooManyRequests,
             CommandError::Full { .. } => Rejection::NoSpace.into(),
             CommandError::TooLarge { .. } => Rejection::TooLarge.into(),

@@ -21,7 +21,7 @@ use std::{
 use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
 use skiff_replica::{
-    Comparison, MigrationOutcome, RescueStatus, ShortTimeouts, TimeoutEvidence,
+    Comparison, MigrationOutcome, RefusalCause, RescueStatus, ShortTimeouts, TimeoutEvidence,
     transport::CertificateStatus,
 };
 
@@ -124,12 +124,8 @@ impl Problem<'_> {
             "delete data, or raise the quota and the memory limit of every node";
         Some(match self {
             Self::Unready { cause, reason } => of_unready(cause, reason),
-            // The cause may also be another member's full disk or lost files. If this node has lost
-            // its own files, it is unready, and `derive` removes this problem.
-            Self::WritesRefused { reason } => {
-                let remedy = "enlarge the volume, remove other files from it, or delete data";
-                Condition::new("disk-full", Degraded, reason, remedy)
-            }
+            // If this node has lost its own files, it is unready, and `derive` removes this problem.
+            Self::WritesRefused { cause, reason } => of_refused_writes(cause, reason),
             // Only a warning, because this node stays ready. A conflict that makes it unready
             // arrives as `Unready`, and may have the same code.
             Self::OtherInstance { conflict } => {
@@ -221,6 +217,23 @@ impl Problem<'_> {
             | Self::Replaying => return None,
         })
     }
+}
+
+fn of_refused_writes(cause: RefusalCause, reason: &str) -> Condition {
+    let (code, remedy) = match cause {
+        // The volume may also be another member's.
+        RefusalCause::NoSpace => {
+            ("disk-full", "enlarge the volume, remove other files from it, or delete data")
+        }
+        RefusalCause::NoDescriptors => (
+            "descriptors-exhausted",
+            "raise the process's limit of open files, or close some of its files and connections",
+        ),
+        RefusalCause::FilesGone | RefusalCause::StoreBusy | RefusalCause::OtherMember => {
+            ("writes-refused", "fix that cause, and the node resumes by itself")
+        }
+    };
+    Condition::new(code, Impact::Degraded, reason, remedy)
 }
 
 /// The condition of a node that has found its stored data corrupt or *displaced*: deleted or

@@ -12,7 +12,10 @@
 
 use std::ops::RangeInclusive;
 
-use skiff_replica::transport::{CertificateStatus, TlsStatus};
+use skiff_replica::{
+    RefusalCause,
+    transport::{CertificateStatus, TlsStatus},
+};
 
 use crate::{Comparison, FeedHoldStatus, LogWrite, NodeStanding, Status};
 
@@ -38,7 +41,7 @@ pub enum Problem<'a> {
     /// The node should receive no traffic.
     Unready { cause: UnreadyCause, reason: &'a str },
     /// The node would refuse writes as a leader. The cause may be another member's disk.
-    WritesRefused { reason: &'a str },
+    WritesRefused { cause: RefusalCause, reason: &'a str },
     /// Another instance has used a member's name or address, but this node stays ready.
     OtherInstance { conflict: &'a str },
     /// The states of some members have diverged.
@@ -115,7 +118,7 @@ impl<'a> Problem<'a> {
         }
         problems.extend(unready(status));
         if let Some(reason) = &status.writes_refused {
-            problems.push(Self::WritesRefused { reason });
+            problems.push(Self::WritesRefused { cause: refusal_cause(status), reason });
         }
         if let Some(conflict) = status.conflicts.first().filter(|_| status.unready.is_none()) {
             problems.push(Self::OtherInstance { conflict });
@@ -143,6 +146,14 @@ impl<'a> Problem<'a> {
         }
         problems
     }
+}
+
+fn refusal_cause(status: &Status) -> RefusalCause {
+    use RefusalCause::{FilesGone, NoDescriptors, NoSpace, OtherMember, StoreBusy};
+    // An earlier release reports no cause, and takes every refusal for a lack of space.
+    let Some(name) = &status.writes_refused_cause else { return NoSpace };
+    let known = [NoSpace, NoDescriptors, FilesGone, OtherMember];
+    known.into_iter().find(|cause| cause.as_str() == name).unwrap_or(StoreBusy)
 }
 
 fn unready(status: &Status) -> Option<Problem<'_>> {

@@ -98,6 +98,11 @@ pub struct Status {
     pub replay_end: Option<u64>,
     /// Why the node refuses writes while it leads: its disk is full or its files are gone.
     pub writes_refused: Option<String>,
+    /// The kind of that reason: `no-space`, `no-descriptors`, `files-gone`, `store-busy`, or
+    /// `other-member` if a quorum needs a voter that has space but cannot write. `None` if the node
+    /// accepts writes, or is too old to report the kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_refused_cause: Option<String>,
     /// Other instances of the cluster that recently used a member's name or address.
     pub conflicts: Vec<String>,
     /// Why the node should receive no traffic even if it has a leader: its files are gone, or it
@@ -380,6 +385,7 @@ impl Status {
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             commit_stalled_ms: health.commit_stalled.map(|nanos| nanos / MILLISECOND),
             writes_refused: health.writes_refused,
+            writes_refused_cause: health.refusal_cause.map(|cause| cause.as_str().to_owned()),
             // The first reason that applies. `detached` means that the store's files were deleted,
             // moved, replaced or truncated while the node ran.
             unready: health

@@ -89,6 +89,6 @@ pub use status::{
     Waiting,
 };
 #[doc(hidden)]
-pub use status::{ShortTimeouts, TimeoutEvidence};
+pub use status::{RefusalCause, ShortTimeouts, TimeoutEvidence};
 pub use taken_snapshot::TakenSnapshot;
 pub use types::{Chunk, LinkId, MachineError, MachineErrorKind, Malformed, is_remote};

@@ -8,10 +8,14 @@ pub(crate) mod space_policy;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_core::{Entry, Index, Instant, LoadId, Position, Run, Write, WriteId};
-use skiff_storage::{DiskSpace, StoreReserve};
+use skiff_storage::{DiskSpace, StoreCause, StoreReserve};
 
-pub(crate) use self::{lag::Growth, latency::Latency, space::Space};
-use crate::{error::ReplicaError, event::Event, local::Local};
+pub(crate) use self::{
+    lag::Growth,
+    latency::Latency,
+    space::{Space, WriteRefusal},
+};
+use crate::{error::ReplicaError, event::Event, local::Local, status::RefusalCause};
 
 #[derive(Debug)]
 pub(crate) struct LogIo {
@@ -26,6 +30,8 @@ pub(crate) struct LogIo {
     is_hung: bool,
     /// The store's reason for the last failed write.
     write_error: Option<String>,
+    /// The cause of that failure, if the driver reports causes.
+    failure_cause: Option<StoreCause>,
 }
 
 impl LogIo {
@@ -38,6 +44,7 @@ impl LogIo {
             latency: Latency::default(),
             is_hung: false,
             write_error: None,
+            failure_cause: None,
         }
     }
 
@@ -99,6 +106,10 @@ impl LogIo {
         self.space.written().into_iter().for_each(|event| local.emit(event));
     }
 
+    pub(crate) const fn set_failure_cause(&mut self, cause: StoreCause) {
+        self.failure_cause = Some(cause);
+    }
+
     pub(crate) fn write_failed(&mut self, reason: String) {
         self.write_error = Some(reason);
     }
@@ -106,7 +117,17 @@ impl LogIo {
     /// The core will retry a failed write. Returns an event for the first failure in a row.
     pub(crate) fn write_refused(&mut self, write: WriteId) -> Option<Event> {
         let reason = self.write_error.clone().unwrap_or_default();
-        self.space.refuse(reason.clone()).then_some(Event::WriteRefused { write, reason })
+        let cause = match self.failure_cause {
+            None | Some(StoreCause::NoSpace) => RefusalCause::NoSpace,
+            Some(StoreCause::NoDescriptors) => RefusalCause::NoDescriptors,
+            Some(StoreCause::FilesGone) => RefusalCause::FilesGone,
+            Some(StoreCause::HeldOpen | StoreCause::Unavailable) => RefusalCause::StoreBusy,
+            // These stop the node, and so never lead to a retry.
+            Some(StoreCause::Corrupt | StoreCause::Poisoned | StoreCause::Failed) => {
+                RefusalCause::StoreBusy
+            }
+        };
+        self.space.refuse(cause, reason.clone()).then_some(Event::WriteRefused { write, reason })
     }
 
     /// The error to stop with after a write failed permanently.

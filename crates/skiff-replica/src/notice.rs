@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Index, LogTime, Membership};
-use skiff_storage::StoreReserve;
+use skiff_storage::{StoreCause, StoreReserve};
 
 use crate::{
     apply::{FeedResult, OtherHolds},
@@ -104,4 +104,8 @@ pub enum Notice {
     /// Internal. The number of groups on the host, which share the time for digests.
     #[doc(hidden)]
     HostedGroups(u64),
+    /// Internal. The cause of the next [`Input::WriteFailed`]. Without this notice, a refused write
+    /// counts as a lack of space.
+    #[doc(hidden)]
+    WriteFailureCause(StoreCause),
 }

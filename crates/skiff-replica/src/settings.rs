@@ -43,6 +43,8 @@ pub const FEATURE_LEVEL: u32 = 7;
 pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
 /// From this feature level on, a node skips outdated digest entries, so they may be frequent.
 pub(crate) const TIMED_DIGESTS: u32 = 7;
+/// The first feature level whose profile shows that a store is blocked, rather than full.
+pub(crate) const STORE_CAUSES: u32 = 7;
 /// From this feature level on, the log may contain environment entries.
 pub(crate) const ENVIRONMENT: u32 = 6;
 /// From this feature level on, a group's replica expects no periodic hellos from other members.

@@ -135,6 +135,9 @@ pub struct Health {
     pub lease: Option<u64>,
     /// Why the node refuses writes while it leads.
     pub writes_refused: Option<String>,
+    /// The kind of that reason. Internal; not a stable API.
+    #[doc(hidden)]
+    pub refusal_cause: Option<RefusalCause>,
     /// Why the store's files are no longer in its directory.
     pub detached: Option<String>,
     /// Recent contacts with other instances of the cluster.
@@ -173,6 +176,36 @@ pub struct Health {
     /// The learner that each of these learners is to replace. Internal; not a stable API.
     #[doc(hidden)]
     pub learner_successors: BTreeMap<NodeId, NodeId>,
+}
+
+/// Why a node refuses writes. Internal; not a stable API.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalCause {
+    /// The volume of this node, or of a voter that a quorum needs, has no space.
+    NoSpace,
+    /// This node has no file descriptor left.
+    NoDescriptors,
+    /// This node's files were deleted, moved or replaced.
+    FilesGone,
+    /// This node's store refuses writes for now, as when another program has a file open.
+    StoreBusy,
+    /// A voter that a quorum needs has space, but cannot write.
+    OtherMember,
+}
+
+impl RefusalCause {
+    /// The name in JSON.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NoSpace => "no-space",
+            Self::NoDescriptors => "no-descriptors",
+            Self::FilesGone => "files-gone",
+            Self::StoreBusy => "store-busy",
+            Self::OtherMember => "other-member",
+        }
+    }
 }
 
 /// The finding that the election timeouts are too short. Internal; not a stable API.

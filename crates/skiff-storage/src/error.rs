@@ -156,6 +156,28 @@ pub enum StoreError {
     },
 }
 
+/// What a [`StoreError`] means for the caller. Every reaction to an error matches on this
+/// exhaustively, so that a new cause is considered in each. Internal; not a stable API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreCause {
+    /// The volume has no space.
+    NoSpace,
+    /// The process or the system has no file descriptor left.
+    NoDescriptors,
+    /// Another program has a file open.
+    HeldOpen,
+    /// The store's files were deleted, moved or replaced.
+    FilesGone,
+    /// The store works, but does not have or is still writing the requested data.
+    Unavailable,
+    /// Stored data is corrupt or lost.
+    Corrupt,
+    /// The store has failed earlier, and accepts no more writes.
+    Poisoned,
+    /// This operation has failed, and its effect is unknown.
+    Failed,
+}
+
 fn at_index(index: Option<Index>) -> String {
     index.map(|index| format!(" (log index {index})")).unwrap_or_default()
 }
@@ -186,11 +208,34 @@ impl StoreError {
         Self::Io { action, path: path.into(), source: Arc::new(source) }
     }
 
+    /// Classifies the error. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn classify(&self) -> StoreCause {
+        match self {
+            Self::Full { .. } => StoreCause::NoSpace,
+            Self::TooManyFiles { .. } => StoreCause::NoDescriptors,
+            Self::HeldOpen { .. } => StoreCause::HeldOpen,
+            Self::Detached { .. } => StoreCause::FilesGone,
+            Self::Compacted { .. } | Self::Missing { .. } | Self::Busy(_) => {
+                StoreCause::Unavailable
+            }
+            Self::Corrupt { .. } | Self::Lost { .. } => StoreCause::Corrupt,
+            Self::Poisoned { .. } => StoreCause::Poisoned,
+            Self::Io { .. }
+            | Self::Locked { .. }
+            | Self::NewerFormat { .. }
+            | Self::Foreign { .. }
+            | Self::Misuse(_)
+            | Self::Other(_) => StoreCause::Failed,
+        }
+    }
+
     /// Returns `true` if data is corrupt or lost, so that neither a retry nor a restart helps.
     #[doc(alias = "is_corruption")]
     #[must_use]
     pub const fn is_damage(&self) -> bool {
-        matches!(self, Self::Corrupt { .. } | Self::Lost { .. })
+        matches!(self.classify(), StoreCause::Corrupt)
     }
 
     /// Creates the error for a snapshot whose `(size, checksum)` differs from the expected one.
@@ -206,15 +251,12 @@ impl StoreError {
     /// Returns `true` if the operation had no effect and the store remains usable.
     #[must_use]
     pub const fn is_recoverable(&self) -> bool {
-        matches!(
-            self,
-            Self::Full { .. }
-                | Self::TooManyFiles { .. }
-                | Self::HeldOpen { .. }
-                | Self::Detached { .. }
-                | Self::Compacted { .. }
-                | Self::Missing { .. }
-                | Self::Busy(_)
-        )
+        use StoreCause::{
+            Corrupt, Failed, FilesGone, HeldOpen, NoDescriptors, NoSpace, Poisoned, Unavailable,
+        };
+        match self.classify() {
+            NoSpace | NoDescriptors | HeldOpen | FilesGone | Unavailable => true,
+            Corrupt | Poisoned | Failed => false,
+        }
     }
 }

@@ -13,6 +13,8 @@ mod span;
 mod store;
 
 pub use compat::{Hole, Room};
+#[doc(hidden)]
+pub use error::StoreCause;
 pub use error::StoreError;
 pub use feed::FeedStore;
 pub use identity::{Identity, InstanceId, OnLostData, Opening, Standing, Successor};

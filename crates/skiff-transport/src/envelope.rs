@@ -223,6 +223,9 @@ pub struct Profile {
     /// The sender has turned automatic comparisons of digests off. Internal.
     #[doc(hidden)]
     pub compares_on_request: bool,
+    /// The sender's store refuses writes for another reason than a lack of space. Internal.
+    #[doc(hidden)]
+    pub store_blocked: bool,
 }
 
 /// How well a node could serve as the leader, from worst to best.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use skiff::{Condition, Impact, Problem};
+use skiff::{Condition, Impact, Problem, Status};
 
 use super::{Finding, Survey, remedy::Command};
 use crate::output::text::names;
@@ -34,6 +34,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("ca-revoked", Specific("skiff cert show TLS_DIR".into())),
         ("cannot-commit", Specific(SameNodes("skiff status"))),
         ("data-unsaved", Specific(SameNodes("skiff backup FILE"))),
+        ("descriptors-exhausted", Specific("prlimit --pid PID --nofile=LIMIT".into())),
         ("disk-hung", Specific("dmesg --level=err,warn".into())),
         ("engine-files-displaced", Specific("systemctl restart skiff".into())),
         ("etcd-alarm-corrupt", Specific("etcdctl alarm disarm".into())),
@@ -58,6 +59,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("quota-low", Specific(KeyValue("skiff delete KEY"))),
         ("quota-reached", Specific(KeyValue("skiff delete KEY"))),
         ("timeouts-too-short", Specific(Serve(SET_TIMEOUTS))),
+        ("writes-refused", Specific(SameNodes("skiff status"))),
         // These depend on the node's clock. The check of certificates uses this program's clock,
         // and so may derive other codes from the same status.
         ("ca-expired", Omit),
@@ -92,12 +94,20 @@ pub(crate) fn reported(survey: &Survey) -> Vec<(&Condition, Vec<&String>)> {
             if is_data_missing && one.code == "data-unsaved" {
                 continue;
             }
+            // A member's missing data explains why the leader refuses writes, too.
+            if one.code == "writes-refused" && survey.statuses().any(has_missing_data) {
+                continue;
+            }
             // The numbers of one replicated store differ only by the time of the measurement.
             let text = (!one.code.contains("quota-")).then_some(&one.problem);
             found.entry((&one.code, text)).or_insert((one, Vec::new())).1.push(&status.id);
         }
     }
     found.into_values().collect()
+}
+
+fn has_missing_data(status: &Status) -> bool {
+    status.conditions.iter().any(|condition| condition.code == "data-missing")
 }
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {

@@ -26,13 +26,20 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             *cause = cause.clone().critical_if(true);
             cause.problem += "; the cluster refuses writes";
         }
-        (Some(reason), None) => {
+        // Any other cause is a condition of the leader, which has a finding of its own.
+        (Some(reason), None) if cluster.survey.leader().is_some_and(lacks_space) => {
             findings.push(
                 full(cluster, format!("the leader refuses writes: {reason}")).critical_if(true),
             );
         }
-        (None, _) => {}
+        _ => {}
     }
+}
+
+/// Whether a node that refuses writes does so for a lack of space. An earlier release always
+/// reports that.
+fn lacks_space(status: &Status) -> bool {
+    status.writes_refused_cause.as_ref().is_none_or(|cause| cause == "no-space")
 }
 
 fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Finding> {

@@ -56,7 +56,7 @@ use self::{
     data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
 };
 use super::{
-    mailbox::{EntriesReply, Mailbox},
+    mailbox::{EntriesReply, Mailbox, Message},
     shutdown::SNAPSHOT_TIMEOUT,
     workers::Workers,
 };
@@ -242,12 +242,13 @@ impl Storage {
         let latency = self.write_latency.clone();
         let done = Done::new(move |result| {
             latency.record(Since(began));
-            mailbox.input(match result {
-                Ok(()) => Input::Persisted { write: id },
-                Err(error) => write_failed(id, &error),
-            });
+            match result {
+                Ok(()) => mailbox.input(Input::Persisted { write: id }),
+                Err(error) => report_failed_write(id, &error, &mailbox),
+            }
             drop(hold);
         });
+        let mailbox = self.mailbox.clone();
         let submit = move |log: &mut dyn LogStore, latency: &Histogram| match log
             .write_run(write, entries, done)
         {
@@ -256,7 +257,10 @@ impl Storage {
                 Some(Input::Persisted { write: id })
             }
             Ok(Written::Later) => None,
-            Err(error) => Some(write_failed(id, &error)),
+            Err(error) => {
+                report_failed_write(id, &error, &mailbox);
+                None
+            }
         };
         // A write must not overtake a job on the lane. A log under repair may write synchronously,
         // which would block the driver, so such a write takes the lane too.
@@ -422,12 +426,14 @@ impl Storage {
         let check = move || {
             // A panic in the store must not prevent `Input::Room`, or no further check would start.
             let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
-            let detached = present.ok().and_then(Result::err).map(|error| error.to_string());
             // The replica answers a missing snapshot by taking a new one. It does the same for a
             // detached store, so the snapshot need not be checked then.
-            let newest = newest.filter(|_| detached.is_none());
-            // `None` is sent too: it tells the replica that missing files are back.
-            mailbox.notify(Notice::Detached(detached));
+            let newest = newest.filter(|_| matches!(present, Ok(Ok(()))));
+            // A panic shows neither that the files are gone nor that they are back.
+            if let Ok(present) = present {
+                // `None` is sent too: it tells the replica that missing files are back.
+                mailbox.notify(Notice::Detached(present.err().map(|error| error.to_string())));
+            }
             if let Some(fault) = checks::log(&*reader) {
                 mailbox.notify(Notice::DataFault(fault));
             }
@@ -484,8 +490,12 @@ impl Storage {
     }
 }
 
-fn write_failed(write: WriteId, error: &StoreError) -> Input {
-    Input::WriteFailed { write, recoverable: error.is_recoverable(), reason: error.to_string() }
+/// `Input::WriteFailed` cannot gain a field for the cause, so a notice precedes it.
+fn report_failed_write(write: WriteId, error: &StoreError, mailbox: &Mailbox) {
+    let recoverable = error.is_recoverable();
+    let failure = Input::WriteFailed { write, recoverable, reason: error.to_string() };
+    let cause = Notice::WriteFailureCause(error.classify());
+    mailbox.put_all(&mut vec![Message::Notice(cause), Message::Input(failure)]);
 }
 
 const fn load_error(error: &StoreError) -> LoadError {

@@ -30,7 +30,7 @@ use std::{
 use skiff_replica::{
     Emitted, Index, InstanceId,
     core::{Entry, NodeId, Payload, Run},
-    storage::{FeedStore, StoreError},
+    storage::{FeedStore, StoreCause, StoreError},
 };
 
 use self::segment::{Owner, Segment};
@@ -366,13 +366,13 @@ impl History {
 /// programs close their files, and a failed store stops the node. Any other error could last while
 /// the log grows without a limit.
 const fn has_end(error: &StoreError) -> bool {
-    matches!(
-        error,
-        StoreError::Full { .. }
-            | StoreError::TooManyFiles { .. }
-            | StoreError::HeldOpen { .. }
-            | StoreError::Poisoned { .. }
-    )
+    use StoreCause::{
+        Corrupt, Failed, FilesGone, HeldOpen, NoDescriptors, NoSpace, Poisoned, Unavailable,
+    };
+    match error.classify() {
+        NoSpace | NoDescriptors | HeldOpen | Poisoned => true,
+        FilesGone | Unavailable | Corrupt | Failed => false,
+    }
 }
 
 impl State {

@@ -3,6 +3,7 @@
 pub(super) const NOT_LEADER: &str = "ENOTLEADER";
 pub(super) const BUSY: &str = "EBUSY";
 pub(super) const FULL: &str = "ENOSPC";
+pub(super) const UNWRITABLE: &str = "EUNWRITABLE";
 pub(super) const TOO_LARGE: &str = "ETOOLARGE";
 pub(super) const TIMEOUT: &str = "ETIMEOUT";
 pub(super) const LEADERSHIP_LOST: &str = "ELEADERSHIPLOST";

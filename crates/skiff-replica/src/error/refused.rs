@@ -7,6 +7,7 @@ use super::{
     code,
     reason::{ChangeRejection, EntryPosition, Leader, NoSnapshot, transfer_outcome},
 };
+use crate::status::RefusalCause;
 
 /// Why a request failed. Converts into the error type of each operation.
 #[doc(alias = "rejected")]
@@ -112,6 +113,25 @@ pub enum Refused {
 }
 
 impl Refused {
+    /// The refusal of a command that cannot be stored.
+    pub(crate) fn by_storage(cause: RefusalCause, reason: String) -> Self {
+        // `ENOSPC` is also the documented code for a deleted directory.
+        if matches!(cause, RefusalCause::NoSpace | RefusalCause::FilesGone) {
+            return Self::Full { reason };
+        }
+        let code = code::UNWRITABLE.to_owned();
+        Self::Other(Box::new(wire::Refusal { code, message: reason, ..wire::Refusal::default() }))
+    }
+
+    /// Whether another leader may be able to store the command.
+    pub(crate) fn is_by_storage(&self) -> bool {
+        match self {
+            Self::Full { .. } => true,
+            Self::Other(refusal) => refusal.code == code::UNWRITABLE,
+            _ => false,
+        }
+    }
+
     pub(crate) fn other_instance(message: String) -> Self {
         let code = code::OTHER_INSTANCE.to_owned();
         Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))

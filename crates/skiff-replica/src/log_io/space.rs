@@ -13,7 +13,8 @@
 //!
 //! - *Low*: a measurement found less free space than the *watermark*, or too little for the log's
 //!   next segment. The store still takes writes, so the node votes and replicates.
-//! - *Refused*: the store has refused a write, and none has succeeded since.
+//! - *Refused*: the store has refused a write, and none has succeeded since. The cause need not be
+//!   a lack of space, and only that cause makes the node free space or report a full disk.
 //! - *Detached*: the store's files were deleted or replaced.
 //!
 //! Between measurements the node estimates. Each measurement gives a `Budget`: the bytes that the
@@ -45,7 +46,7 @@ use skiff_core::Entry;
 use skiff_storage::{DiskSpace, StoreReserve};
 
 use super::space_policy::{self, Budget, MACHINE_AMPLIFICATION, PAGE};
-use crate::event::Event;
+use crate::{event::Event, status::RefusalCause};
 
 /// A store that grows by segments of at least this size is assumed to write whole pages.
 const SEGMENT_MIN: u64 = 1 << 20;
@@ -57,7 +58,7 @@ pub(crate) struct Space {
     /// The reason to refuse commands, while free space is below the watermark.
     low: Option<String>,
     /// The store's reason for refusing a write, until a write succeeds.
-    refused: Option<String>,
+    refused: Option<WriteRefusal>,
     /// The latest measurement.
     room: Option<DiskSpace>,
     /// An event has reported the disk as full, and none has reported its recovery.
@@ -81,6 +82,14 @@ pub(crate) struct Space {
     store_reserve: StoreReserve,
 }
 
+/// Why writes are refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WriteRefusal {
+    pub(crate) cause: RefusalCause,
+    /// The message, with its values and its remedy.
+    pub(crate) reason: String,
+}
+
 /// Sums over the writes to the log, in which older writes count less.
 #[derive(Clone, Copy, Debug, Default)]
 struct RecentWrites {
@@ -93,7 +102,27 @@ struct RecentWrites {
 impl Space {
     /// Why all commands are refused, if they are.
     pub(crate) fn why_full(&self) -> Option<&str> {
-        self.detached.as_deref().or(self.refused.as_deref()).or(self.low.as_deref())
+        let refused = self.refused.as_ref().map(|refused| refused.reason.as_str());
+        self.detached.as_deref().or(refused).or(self.low.as_deref())
+    }
+
+    /// The cause with which commands are refused, if they are.
+    const fn cause(&self) -> RefusalCause {
+        match (&self.detached, &self.refused) {
+            (Some(_), _) => RefusalCause::FilesGone,
+            (None, Some(refused)) => refused.cause,
+            (None, None) => RefusalCause::NoSpace,
+        }
+    }
+
+    /// Like [`refuses`](Self::refuses), with the cause.
+    pub(crate) fn refusal(&self, size: usize) -> Option<WriteRefusal> {
+        Some(WriteRefusal { reason: self.refuses(size)?, cause: self.cause() })
+    }
+
+    /// Whether the store refuses writes for a reason that free space would not end.
+    pub(crate) const fn is_blocked(&self) -> bool {
+        !matches!(self.cause(), RefusalCause::NoSpace)
     }
 
     /// Whether even the smallest command is refused. Hellos report this to the peers.
@@ -183,9 +212,9 @@ impl Space {
     }
 
     /// Whether the log needs space. A store can refuse a write above the watermark, if its next
-    /// segment does not fit. A store without its files refuses writes too, but space would not help.
+    /// segment does not fit.
     pub(crate) const fn is_short(&self) -> bool {
-        self.is_low() || (self.refused.is_some() && self.detached.is_none())
+        self.is_low() || (self.refused.is_some() && !self.is_blocked())
     }
 
     /// Whether the disk counts as full only for the space that is reserved for a durable state
@@ -302,9 +331,9 @@ impl Space {
     }
 
     /// Records a refused write. Returns whether it is the first in a row.
-    pub(super) fn refuse(&mut self, reason: String) -> bool {
+    pub(super) fn refuse(&mut self, cause: RefusalCause, reason: String) -> bool {
         self.is_reported = true;
-        self.refused.replace(reason).is_none()
+        self.refused.replace(WriteRefusal { cause, reason }).is_none()
     }
 
     /// Records a successful write.
@@ -429,7 +458,10 @@ mod tests {
     #[test]
     fn disk_stays_full_after_a_refused_write_until_a_write_succeeds() {
         let mut space = Space::default();
-        assert!(space.refuse("no".to_owned()) && !space.refuse("never".to_owned()));
+        assert!(
+            space.refuse(RefusalCause::NoSpace, "no".to_owned())
+                && !space.refuse(RefusalCause::NoSpace, "never".to_owned())
+        );
         assert_eq!(space.measured(Some(&room(1 << 30, 1 << 40)), RESERVE), None);
         assert_eq!(space.why_full(), Some("never"));
         // Recovery is reported only once a write has succeeded and space is free again.

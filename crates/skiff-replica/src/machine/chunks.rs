@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use crc32c::crc32c_append;
 use skiff_core::{NodeId, Position};
 use skiff_storage::{
     SnapshotContent, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore,
@@ -19,6 +20,8 @@ use crate::{
 #[derive(Default)]
 pub struct Incoming {
     partial: Option<Partial>,
+    /// The checksum of the chunks that have arrived for the latest snapshot.
+    checksum: u32,
 }
 
 /// A snapshot whose last chunk has not been stored.
@@ -45,15 +48,15 @@ impl Incoming {
         store: &dyn SnapshotStore,
         piece: &Chunk,
     ) -> (u64, Result<(), NotKept>) {
-        use StoreError::{Busy, Detached, Full, HeldOpen, TooManyFiles};
+        let previous = if piece.offset == 0 { 0 } else { self.checksum };
+        let is_continuous = piece.offset == 0 || self.partial.is_some();
+        self.checksum = crc32c_append(previous, &piece.bytes);
         let result = self.try_keep(store, piece);
-        // A sender takes a failure at the snapshot's full size for corruption of its own file. A
-        // chunk that the store merely refused must therefore not count.
-        let is_refused = matches!(
-            result,
-            Err(Full { .. } | TooManyFiles { .. } | HeldOpen { .. } | Detached { .. } | Busy(_))
-        );
-        let upto = piece.offset + if is_refused { 0 } else { piece.bytes.len() as u64 };
+        // A sender takes a failure at the snapshot's full size for corruption of its own file. The
+        // store's error cannot show that, since it may have a local cause. Only the content can.
+        let is_corrupt = is_continuous && piece.is_last() && self.checksum != piece.info.checksum;
+        let is_counted = result.is_ok() || is_corrupt;
+        let upto = piece.offset + if is_counted { piece.bytes.len() as u64 } else { 0 };
         (upto, result.map_err(NotKept::from))
     }
 
@@ -217,5 +220,31 @@ mod tests {
             let (upto, result) = Incoming::default().store(&*store, &piece);
             assert_eq!((upto, result.is_err()), (expected, true));
         }
+    }
+
+    /// A store that fails with an error of its own kind.
+    struct Failing;
+
+    impl SnapshotStore for Failing {
+        fn create(&self, _: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError> {
+            Err(StoreError::Other("an I/O error".to_owned()))
+        }
+
+        fn open(&self, _: Position) -> Result<Box<dyn SnapshotSource>, StoreError> {
+            Err(StoreError::Other("an I/O error".to_owned()))
+        }
+
+        fn positions(&self) -> Result<Vec<Position>, StoreError> {
+            Ok(Vec::new())
+        }
+    }
+
+    #[test]
+    fn a_failure_of_the_receivers_store_does_not_blame_the_sender() {
+        let mut info = snapshot(5, 4);
+        info.checksum = crc32c::crc32c(b"abcd");
+        let piece = Chunk { reception: 1, info: info.into(), offset: 0, bytes: "abcd".into() };
+        let (upto, result) = Incoming::default().store(&Failing, &piece);
+        assert_eq!((upto, result.is_err()), (0, true));
     }
 }

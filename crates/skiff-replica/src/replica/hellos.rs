@@ -66,6 +66,10 @@ impl Replica {
     }
 
     pub(super) fn send_hello(&mut self, link: LinkId) {
+        // Without the cause, the peer would take the hello's `full` for a lack of space.
+        if self.cx.space().is_blocked() {
+            self.send_profile(link);
+        }
         self.cx.peers.repeat_announcement();
         self.cx.send(link, Body::Hello(Box::new(self.hello_for(link))));
         // A node that shuts down withdraws its priority at once.

@@ -47,6 +47,7 @@ impl Replica {
             // Writes that complete from now on may be missing from the coming measurement.
             Notice::MeasuringSpace => self.cx.log.measuring_space(),
             Notice::StoreReserve(reserve) => self.cx.log.set_store_reserve(reserve),
+            Notice::WriteFailureCause(cause) => self.cx.log.set_failure_cause(cause),
             Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
             // The holds of other nodes on the same volume compete for its space.

@@ -115,6 +115,8 @@ pub(super) fn health(
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
     // A leader also refuses writes while its quorum needs a voter whose disk is full.
     let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
+    let refusal = cx.space().refusal(0).or_else(quorum);
+    let lacks_space = cx.space().is_low() || (cx.space().is_full() && !cx.space().is_blocked());
     let dials = || cx.links().dials().iter();
     // For each dialled address: the node that answers there, or why it was rejected.
     let reached =
@@ -133,10 +135,9 @@ pub(super) fn health(
         // end, so the value is capped. The cap is the longest election timeout, which no other
         // lease exceeds if the members have the same timeouts.
         lease: lease.filter(|left| *left > 0).map(|left| left.min(cx.local.timeouts.election)),
-        // `refuses(0)` is the reason why even an empty command would be refused. A detached store
-        // is reported as neither full nor hung: its missing files matter more, since a restart
-        // would then lose data.
-        disk_full: cx.space().detached().is_none() && cx.space().refuses(0).is_some(),
+        // A detached store is reported as neither full nor hung: its missing files matter more,
+        // since a restart would then lose data.
+        disk_full: cx.space().detached().is_none() && lacks_space,
         disk_hung: cx.space().detached().is_none() && cx.log.is_hung(),
         feature_level: cx.local.settings.feature_level,
         // The membership records 0 until a feature raises the level, but the baseline is level 1.
@@ -144,7 +145,8 @@ pub(super) fn health(
         election_timeout: cx.local.timeouts.election,
         reached: reached.collect(),
         rejections: rejections.collect(),
-        writes_refused: cx.space().refuses(0).or_else(quorum),
+        refusal_cause: refusal.as_ref().map(|refusal| refusal.cause),
+        writes_refused: refusal.map(|refusal| refusal.reason),
         detached: cx.space().detached().map(str::to_owned),
         // Contacts with other instances expire, but being superseded is permanent.
         conflicts: superseded.into_iter().chain(cx.peers.conflicts(cx.local.now)).collect(),

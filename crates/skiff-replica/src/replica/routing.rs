@@ -403,7 +403,7 @@ impl Replica {
     /// Refuses a command. A leader without space defers it instead if a leadership transfer may
     /// succeed, so that the next leader can append it.
     fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
-        if let Refused::Full { .. } = refused {
+        if refused.is_by_storage() {
             let was_deferring = self.transfers.defers_commands();
             let is_new = self.cx.requests.is_new(token);
             // A leader that is measured as full has sought a successor since that measurement.
@@ -516,8 +516,11 @@ impl Replica {
 
     /// The refusal for commands on a sole voter that cannot write: no leader will be elected.
     fn cannot_lead(&self) -> Option<Refused> {
-        let reason = self.cx.space().why_full().filter(|_| self.cx.space().is_unwritable())?;
-        self.is_sole_voter().then(|| Refused::Full { reason: reason.to_owned() })
+        let space = self.cx.space();
+        if !space.is_unwritable() || !self.is_sole_voter() {
+            return None;
+        }
+        space.refusal(0).map(|refusal| Refused::by_storage(refusal.cause, refusal.reason))
     }
 
     /// Refuses the deferred commands if this node is the sole voter and its store takes no writes.

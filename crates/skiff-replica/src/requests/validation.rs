@@ -3,15 +3,17 @@
 
 use bytes::Bytes;
 use skiff_core::{Change, Entry, Membership, Node, NodeId, Raft, Token};
+use skiff_transport::Fitness;
 
 use crate::{
     error::{Outcome, Refused},
     input::LocalCommand,
     local::Local,
-    log_io::Space,
+    log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
     sessions::Proposal,
-    settings::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS},
+    settings::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS, STORE_CAUSES},
+    status::RefusalCause,
     types::is_remote,
     view::View,
 };
@@ -186,11 +188,11 @@ pub(crate) fn check_space(
     links: &Links,
     local: &Local,
 ) -> Option<Refused> {
-    let own = space.refuses(proposal.size());
+    let own = space.refusal(proposal.size());
     // Ordinary commands are refused once only the log's reserve of disk space is left. Commands
     // that free space may use the reserve, or a full cluster could never delete anything.
     let has_reserve = own.is_none() || space.fits_in_reserve(proposal.size());
-    let reason = own.or_else(|| full_quorum(raft, links, local))?;
+    let refusal = own.or_else(|| full_quorum(raft, links, local))?;
     // Only a command outside a session qualifies: a session would store the response, which may be
     // as large as the deleted data.
     let frees_space = |command| local.policy.classify(command).frees_space;
@@ -201,7 +203,7 @@ pub(crate) fn check_space(
         _ => false,
     };
     let uses_reserve = has_reserve && may_use_reserve;
-    (!uses_reserve).then_some(Refused::Full { reason })
+    (!uses_reserve).then(|| Refused::by_storage(refusal.cause, refusal.reason))
 }
 
 /// Whether a leader with a quota has yet to apply the entries of earlier terms, so that its usage
@@ -231,18 +233,29 @@ pub(crate) fn check_quota(
     })
 }
 
-/// Names a full voter that the leader needs for a quorum. Writes would use up its reserve, and
-/// then not even a delete could commit.
-pub(crate) fn full_quorum(raft: &Raft, links: &Links, local: &Local) -> Option<String> {
+/// Names a voter that stores no entries, and that the leader needs for a quorum. Writes would use up
+/// a full voter's reserve, and then not even a delete could commit.
+pub(crate) fn full_quorum(raft: &Raft, links: &Links, local: &Local) -> Option<WriteRefusal> {
     let members = Some(raft.membership()).filter(|_| links.any_full() && raft.is_leader())?;
-    let (_, full) =
+    let (link, full) =
         links.peers().find(|(_, peer)| peer.hello.full && members.is_voter(peer.node))?;
     let has_space = |id| id == local.id() || links.hello_of(id).is_some_and(|hello| !hello.full);
-    (!members.has_quorum(has_space)).then(|| {
-        format!(
-            "member {} is needed for a quorum, but has no space left or has lost its files: see \
-             its status for the remedy, or start another voter",
-            View::of(raft).name_of(full.node)
-        )
-    })
+    if members.has_quorum(has_space) {
+        return None;
+    }
+    // The cause is in the profile, which follows the first hello of a connection.
+    let profile = links.profile(link);
+    let is_pending =
+        profile.fitness == Fitness::Unknown && full.hello.feature_level >= STORE_CAUSES;
+    let (cause, state) = if profile.store_blocked || is_pending {
+        (RefusalCause::OtherMember, "cannot write to its log")
+    } else {
+        (RefusalCause::NoSpace, "has no space left")
+    };
+    let reason = format!(
+        "member {} is needed for a quorum, but {state}: see its status for the remedy, or start \
+         another voter",
+        View::of(raft).name_of(full.node)
+    );
+    Some(WriteRefusal { cause, reason })
 }

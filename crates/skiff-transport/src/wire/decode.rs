@@ -203,6 +203,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 compare_after: it.compare_after.map(|at| core_position(Some(at))),
                 digest_cost: it.digest_cost,
                 compares_on_request: it.compares_on_request,
+                store_blocked: it.store_blocked,
             }));
         }
         body::RESULTS => return results(part).map(|it| Body::Results(Box::new(it))),

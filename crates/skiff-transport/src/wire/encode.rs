@@ -368,6 +368,7 @@ fn profile(it: &Profile) -> pb::Profile {
         compare_after,
         digest_cost,
         compares_on_request,
+        store_blocked,
     } = *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
@@ -389,6 +390,7 @@ fn profile(it: &Profile) -> pb::Profile {
         compare_after,
         digest_cost,
         compares_on_request,
+        store_blocked,
     }
 }
 

@@ -304,6 +304,9 @@ pub struct Profile {
     /// The sender has turned automatic comparisons of digests off.
     #[prost(bool, tag = "9")]
     pub compares_on_request: bool,
+    /// The sender's store refuses writes for another reason than a lack of space.
+    #[prost(bool, tag = "10")]
+    pub store_blocked: bool,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use skiff::{Consistency, Cursor, Host, Node, disk::DiskPersistence};
+use skiff::{Consistency, Cursor, Host, Node, Outcome, disk::DiskPersistence};
 use skiff_kv::{Command, Kv};
 use skiff_sim_kernel::Machine;
 use tokio::time::{sleep, timeout};
@@ -102,6 +102,51 @@ fn a_write_of_several_batches_waits_for_a_descriptor_for_its_segment() {
             submit(&node, 0..40, 5000).await;
             assert!(runs_on(&node).await);
             node.command("last").await.unwrap();
+        });
+    });
+}
+
+/// A sole voter whose hold is too large to be protected on a full disk, and whose next segment is
+/// due while it has no descriptor.
+async fn refusing_without_descriptors(machine: Machine) -> Node {
+    let disk = DiskPersistence::new(DATA_DIR).segment_size(64 << 10);
+    let builder = Node::builder().id("a").listen("127.0.0.1:7000").bootstrap().persistence(disk);
+    let node = builder.disk_reserve_bytes(1).log_keep(0, 0).start().await.expect("it starts");
+    node.command("first").await.expect("a quorum");
+    node.hold_feed("outbox", Cursor::START).await.expect("a quorum");
+    for _ in 0..100 {
+        node.command(vec![0; 10_000]).await.expect("a quorum");
+    }
+    node.snapshot().await.expect("the disk works");
+    machine.exhaust_descriptors(20 * SECOND);
+    submit(&node, 0..40, 5000).await;
+    sleep(5 * SECOND).await;
+    node
+}
+
+#[test_fork::test]
+fn a_lack_of_descriptors_is_not_reported_as_a_full_disk() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let node = refusing_without_descriptors(machine).await;
+            let status = node.status().await;
+            let codes: Vec<_> = status.conditions.iter().map(|it| it.code.as_str()).collect();
+            assert_eq!(codes, ["descriptors-exhausted"]);
+            assert!(!status.disk_full);
+            let refused = node.command("refused").await.unwrap_err();
+            assert_eq!((refused.code(), refused.outcome()), ("EUNWRITABLE", Outcome::NotApplied));
+        });
+    });
+}
+
+#[test_fork::test]
+fn a_lack_of_descriptors_drops_no_hold() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let node = refusing_without_descriptors(machine).await;
+            sleep(30 * SECOND).await;
+            node.command("last").await.unwrap();
+            node.feed_from(Cursor::START).await.unwrap().next().await.unwrap();
         });
     });
 }

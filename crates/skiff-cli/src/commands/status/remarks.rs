@@ -97,7 +97,7 @@ fn problems(survey: &Survey, status: &Status, remarks: &mut Vec<String>) {
             Problem::Unready { reason, .. } => {
                 remarks.push(format!("`{id}` is not ready: {reason}"))
             }
-            Problem::WritesRefused { reason } => {
+            Problem::WritesRefused { reason, .. } => {
                 remarks.push(format!("`{id}` refuses writes: {reason}"));
             }
             Problem::MachineStuck { ms, .. } => {

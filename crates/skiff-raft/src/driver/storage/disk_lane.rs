@@ -14,7 +14,7 @@ use std::{
 
 use skiff_replica::{
     Input,
-    storage::{LogReader, LogStore, StoreError},
+    storage::{LogReader, LogStore, StoreCause, StoreError},
 };
 use tokio::{
     task::{JoinError, JoinHandle, spawn_blocking},
@@ -199,17 +199,26 @@ impl DiskLane {
     }
 }
 
+/// Whether the same job can succeed later.
+const fn is_shortage(error: &StoreError) -> bool {
+    use StoreCause::{
+        Corrupt, Failed, FilesGone, HeldOpen, NoDescriptors, NoSpace, Poisoned, Unavailable,
+    };
+    match error.classify() {
+        NoSpace | NoDescriptors | HeldOpen => true,
+        FilesGone | Unavailable | Corrupt | Poisoned | Failed => false,
+    }
+}
+
 /// A job that returns itself after a shortage.
 fn repeatable(
     job: impl Fn(&mut dyn LogStore) -> Result<(), StoreError> + Send + 'static,
     report: Report,
 ) -> DiskJob {
     Box::new(move |log| match job(log) {
-        Err(
-            error @ (StoreError::Full { .. }
-            | StoreError::TooManyFiles { .. }
-            | StoreError::HeldOpen { .. }),
-        ) => Attempt::Short { retry: repeatable(job, report), error, report },
+        Err(error) if is_shortage(&error) => {
+            Attempt::Short { retry: repeatable(job, report), error, report }
+        }
         result => Attempt::Done(Some(report(result.map_err(|error| error.to_string())))),
     })
 }

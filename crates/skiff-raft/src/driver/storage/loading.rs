@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use skiff_replica::{
     Index,
     core::Entry,
-    storage::{LogReader, StoreError},
+    storage::{LogReader, StoreCause, StoreError},
 };
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -32,15 +32,24 @@ pub(crate) async fn read_when_possible<T: Send + 'static>(
     loop {
         let result = spawn_blocking(read.clone()).await;
         match result.unwrap_or_else(|_| Err(StoreError::Other("the store panicked".to_owned()))) {
-            Err(error @ (StoreError::TooManyFiles { .. } | StoreError::HeldOpen { .. }))
-                if is_wanted() =>
-            {
+            Err(error) if is_transient(&error) && is_wanted() => {
                 tracing::warn!(target: "skiff::loading", %error,
                     "cannot open a file; retrying a read");
                 sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
+    }
+}
+
+const fn is_transient(error: &StoreError) -> bool {
+    use StoreCause::{
+        Corrupt, Failed, FilesGone, HeldOpen, NoDescriptors, NoSpace, Poisoned, Unavailable,
+    };
+    match error.classify() {
+        NoDescriptors | HeldOpen => true,
+        // A read needs no space.
+        NoSpace | FilesGone | Unavailable | Corrupt | Poisoned | Failed => false,
     }
 }
 

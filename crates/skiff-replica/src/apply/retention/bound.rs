@@ -54,7 +54,7 @@ pub(super) fn limit(others: OtherHolds, cx: &Context) -> u64 {
 /// The size from which a hold takes too much of the disk. On a full disk, every hold does.
 fn disk_limit(cx: &Context, copied_bytes: u64) -> u64 {
     let space = cx.space();
-    if space.why_full().is_some() && space.detached().is_none() {
+    if space.is_short() && space.detached().is_none() {
         return 0;
     }
     space_policy::hold_limit(space.available(), copied_bytes)

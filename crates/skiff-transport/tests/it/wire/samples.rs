@@ -423,6 +423,7 @@ fn any_profile() -> impl Strategy<Value = Body> {
         it.compare_after = compare_after;
         it.digest_cost = digest_cost;
         it.compares_on_request = compare_after.is_none();
+        it.store_blocked = feed.is_none();
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)
     })
