@@ -6,6 +6,7 @@ mod availability;
 mod certificates;
 mod cluster;
 mod conditions;
+mod failed_replicas;
 mod finding;
 mod instances;
 mod links;
@@ -24,6 +25,7 @@ pub(crate) use self::{
     access::unreachable_leader,
     cluster::{election_timeout_ms, is_in_contact},
     conditions::reported,
+    failed_replicas::probe_failures,
     finding::{Finding, Severity},
     instances::is_foreign,
     readiness::probe_reads,
@@ -84,6 +86,7 @@ pub(crate) fn depends_on_timeouts(survey: &Survey) -> bool {
 
 fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     let mut findings = certificates::validity(survey);
+    findings.extend(failed_replicas::check(survey));
     if !findings.is_empty() && survey.statuses().next().is_none() {
         return findings;
     }

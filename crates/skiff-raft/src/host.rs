@@ -164,7 +164,9 @@ impl Host {
             if !is_allowed(standing) {
                 return Err(HostError::Member { group });
             }
-            Ok(journal.delete(group)?)
+            journal.delete(group)?;
+            lock(&reservation.host.register).failures.remove(&group);
+            Ok(())
         });
         deleted.await.unwrap_or(Err(HostError::Stopped))
     }
@@ -188,7 +190,9 @@ impl Host {
             if !journal.standing(group).is_none_or(is_outside) {
                 return Err(HostError::Member { group });
             }
-            Ok(journal.import(group, &dir)?)
+            journal.import(group, &dir)?;
+            lock(&reservation.host.register).failures.remove(&group);
+            Ok(())
         });
         imported.await.unwrap_or(Err(HostError::Stopped))
     }

@@ -12,7 +12,8 @@ use crate::{
     connect::Nodes,
     diagnosis::{
         DISCOVERY_TIMEOUT, Finding, Survey, SurveyedNode, Transfers, depends_on_timeouts, diagnose,
-        election_timeout_ms, is_in_contact, is_settled, probe_reads, survey, survey_within,
+        election_timeout_ms, is_in_contact, is_settled, probe_failures, probe_reads, survey,
+        survey_within,
     },
     error::Failure,
     output::{self, escaped, text::count},
@@ -46,13 +47,16 @@ pub(crate) struct Doctor {
     json: bool,
 }
 
-pub(crate) async fn run(args: Doctor) -> Result<(), Failure> {
+pub(crate) async fn run(mut args: Doctor) -> Result<(), Failure> {
     let mut survey = confirmed_survey(&args.nodes.client()?, &args.nodes).await;
     survey.flags = args.nodes.flags();
     survey.access_flags = args.nodes.access_flags();
     survey.config_file = args.nodes.config_file();
     survey.has_peer_files = args.nodes.peer_files.is_set();
-    survey.group = args.nodes.group;
+    survey.group = args.nodes.group.take();
+    if let Some(group) = survey.group {
+        probe_failures(&args.nodes.client()?, group, &mut survey).await;
+    }
     let findings = diagnose(&survey);
     let notes = notes(&survey);
     if args.json {

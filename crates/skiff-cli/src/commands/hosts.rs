@@ -26,7 +26,8 @@ Start these hosts and their replicas. If a host's data is gone, start an empty h
     args_conflicts_with_subcommands = true,
     after_help = "\
 A host is a program that runs many Raft groups with the library's `Host`. Asks each address in
---nodes, and wakes no group. Exit code 1 if a host does not respond, or a group lacks a replica.
+--nodes, and wakes no group. Exit code 1 if a host does not respond, a group lacks a replica, or a
+member's replica has failed or is stopped.
 For one group, use `skiff status --group N` or `skiff doctor --group N`.
 
 Example:
@@ -88,8 +89,37 @@ pub(crate) async fn run(Hosts { command, mut nodes, json }: Hosts) -> Result<(),
     if !json && !hosts.is_empty() {
         print(&hosts);
     }
+    errors.extend(broken_replicas(&hosts));
     errors.extend(missing_replicas(&hosts));
     if errors.is_empty() { Ok(()) } else { Err(Failure::failed(errors.join("\n"))) }
+}
+
+/// A line for each host's stopped members, and for each replica that has failed. No other replica
+/// reports those if a group is down everywhere.
+fn broken_replicas(hosts: &[HostStatus]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for host in hosts {
+        let name = &host.id;
+        let failures = host.groups.iter().filter(|it| it.last_error.is_some());
+        for replica in failures.clone().take(NAMED_MAX) {
+            let error = replica.last_error.as_deref().unwrap_or_default();
+            lines.push(escaped(&format!("group {} has failed on {name}: {error}", replica.group)));
+        }
+        if let Some(groups) = list(failures.skip(NAMED_MAX).map(|it| it.group)) {
+            lines.push(escaped(&format!("further groups have failed on {name}: {groups}")));
+        }
+        let is_stopped = |it: &&GroupStatus| {
+            let is_outside = is_removed(it) || it.standing == "fresh";
+            !it.running && !is_outside && it.last_error.is_none()
+        };
+        if let Some(groups) = list(host.groups.iter().filter(is_stopped).map(|it| it.group)) {
+            lines.push(escaped(&format!(
+                "members that do not run on {name}: {groups}; wait for their start, or start or \
+                 delete them"
+            )));
+        }
+    }
+    lines
 }
 
 /// A line for each host whose replicas are missing, and then the remedy.

@@ -43,6 +43,8 @@ pub(crate) struct Survey {
     pub(crate) catching_up: Vec<String>,
     /// The node IDs of the members that failed a linearizable read. `probe_reads` fills this in.
     pub(crate) failed_reads: Vec<String>,
+    /// The group's replicas that have failed. `probe_failures` fills this in.
+    pub(crate) failed_replicas: Vec<super::failed_replicas::FailedReplica>,
     /// The group that was surveyed, if the nodes run on hosts.
     pub(crate) group: Option<u64>,
     /// The result for each given address, including those that lead to the same node.

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
-use skiff_replica::Standing;
+use skiff_replica::{Index, Standing};
 use skiff_wal::journal::Journal;
 use tokio::sync::{mpsc, watch};
 
@@ -49,10 +49,36 @@ pub(crate) struct Register {
     pub(crate) groups: BTreeMap<u64, Option<Running>>,
     /// Those of `groups` that the supervisor has started.
     pub(crate) supervised: BTreeSet<u64>,
+    /// The supervised replicas that have failed, and have not worked since.
+    pub(crate) failures: BTreeMap<u64, Failure>,
     pub(crate) journal: Option<Journal>,
     pub(crate) is_stopping: bool,
     /// Set while the host is supervised.
     pub(crate) supervisor: Option<mpsc::UnboundedSender<RemoteStart>>,
+}
+
+impl Register {
+    fn forget_overcome_failures(&mut self) {
+        self.failures.retain(|group, failure| {
+            let running = self.groups.get(group).and_then(Option::as_ref);
+            !running.is_some_and(|running| failure.is_overcome(&running.status.borrow()))
+        });
+    }
+}
+
+/// The last failure of a supervised replica.
+#[derive(Default)]
+pub(crate) struct Failure {
+    pub(crate) error: String,
+    /// The entry that its state machine could not apply, or zero.
+    pub(crate) index: Index,
+}
+
+impl Failure {
+    /// A restarted replica is ready before it reaches the entry that stops it again.
+    fn is_overcome(&self, status: &Status) -> bool {
+        status.is_ready() && !status.replaying && status.applied >= self.index.0
+    }
 }
 
 /// An administrator's request to start a replica.
@@ -135,13 +161,20 @@ impl Hosting {
         let stored = self.journal().map(|journal| journal.groups()).unwrap_or_default();
         let mut groups: BTreeMap<_, _> =
             stored.iter().map(|it| (it.group, GroupStatus::stored(it))).collect();
-        let register = lock(&self.register);
+        let mut register = lock(&self.register);
+        register.forget_overcome_failures();
         for (group, running) in &register.groups {
             if let Some(running) = running {
                 let mut status = GroupStatus::of(*group, &running.status.borrow());
                 status.outside_supervisor =
                     register.supervisor.is_some() && !register.supervised.contains(group);
                 groups.insert(*group, status);
+            }
+        }
+        for (group, failure) in &register.failures {
+            if let Some(status) = groups.get_mut(group) {
+                status.ready = false;
+                status.last_error = Some(failure.error.clone());
             }
         }
         drop(register);

@@ -40,7 +40,8 @@ pub struct GroupStatus {
     pub group: u64,
     /// Whether the replica runs.
     pub running: bool,
-    /// Whether it is [ready](Status::is_ready), and is not a leader that cannot commit.
+    /// Whether it is [ready](Status::is_ready), is not a leader that cannot commit, and has no
+    /// [`last_error`](Self::last_error).
     pub ready: bool,
     /// Whether it is the leader.
     pub leading: bool,
@@ -61,6 +62,10 @@ pub struct GroupStatus {
     /// replica itself. A drain does not move such a group.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outside_supervisor: bool,
+    /// Why the supervised replica has last stopped or failed to start. It stays set across
+    /// restarts, until the replica is ready and has applied the entry at which it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
 }
 
 impl GroupStatus {
@@ -85,6 +90,7 @@ impl GroupStatus {
             log_bytes: status.log_bytes.unwrap_or(0),
             missing_replicas,
             outside_supervisor: false,
+            last_error: None,
         }
     }
 

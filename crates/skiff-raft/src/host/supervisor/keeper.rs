@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{ReplicaError, Snapshots, Standing, StartError as ReplicaStartError};
+use skiff_replica::{Index, ReplicaError, Snapshots, Standing, StartError as ReplicaStartError};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -185,8 +185,8 @@ impl<M: Snapshots> Keeper<M> {
             Ok(()) | Err(StartError::Host(HostError::Stopped | HostError::Running { .. })) => {}
             Err(StartError::Replica(
                 error @ (ReplicaStartError::Differs { .. } | ReplicaStartError::Removed { .. }),
-            )) => self.warn(&error, "the group stays stopped"),
-            Err(error) => self.retry_later(&error),
+            )) => self.stay_stopped(&error),
+            Err(error) => self.retry_later(&error, Index::ZERO),
         }
     }
 
@@ -244,11 +244,12 @@ impl<M: Snapshots> Keeper<M> {
                 self.needs_stored = true;
                 self.enter(State::Waiting { until: Instant::now() });
             }
-            Ok(()) => {}
-            Err(error @ NodeError::Fatal(ReplicaError::Differs { .. })) => {
-                self.warn(&error, "the group stays stopped");
+            Ok(()) => _ = lock(&self.all.host.0.register).failures.remove(&self.group),
+            Err(error @ NodeError::Fatal(ReplicaError::Differs { .. })) => self.stay_stopped(&error),
+            Err(error @ NodeError::Fatal(ReplicaError::Machine { index, .. })) => {
+                self.retry_later(&error, index);
             }
-            Err(error) => self.retry_later(&error),
+            Err(error) => self.retry_later(&error, Index::ZERO),
         }
     }
 
@@ -259,7 +260,25 @@ impl<M: Snapshots> Keeper<M> {
         Ok(())
     }
 
-    fn retry_later(&mut self, error: &dyn Display) {
+    /// `index` is the entry that the state machine could not apply, or zero.
+    fn record_failure(&self, error: &dyn Display, index: Index) {
+        let error = error.to_string();
+        let host = &self.all.host.0;
+        let mut register = lock(&host.register);
+        let failure = register.failures.entry(self.group).or_default();
+        failure.error = error;
+        // A later failure to start leaves that entry unapplied too.
+        failure.index = index.max(failure.index);
+        host.budgets.has_changed.store(true, Relaxed);
+    }
+
+    fn stay_stopped(&self, error: &dyn Display) {
+        self.record_failure(error, Index::ZERO);
+        self.warn(error, "the group stays stopped");
+    }
+
+    fn retry_later(&mut self, error: &dyn Display, index: Index) {
+        self.record_failure(error, index);
         let delay = self.backoff;
         self.warn(error, &format!("the group has failed; retrying in {delay:?}"));
         self.backoff = BACKOFF_MAX.min(2 * delay);

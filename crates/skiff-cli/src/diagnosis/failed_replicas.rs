@@ -1,0 +1,48 @@
+//! A group's replicas that have failed on their hosts. Only the host can give the cause, because a
+//! failed replica answers no request.
+
+use skiff::Client;
+use skiff_kv::Kv;
+use tokio::task::JoinSet;
+
+use super::{Finding, Survey, remedy::Command};
+
+/// A supervised replica with its last error.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedReplica {
+    host: String,
+    error: String,
+}
+
+/// Asks the surveyed hosts for the failures of `group`. `hosts` must not be a group's client.
+pub(crate) async fn probe_failures(hosts: &Client<Kv>, group: u64, survey: &mut Survey) {
+    let mut requests = JoinSet::new();
+    // An address that has not responded would only cost another timeout.
+    let responding = survey.nodes.iter().filter(|it| it.status.is_some() || it.refusal.is_some());
+    for node in responding {
+        let hosts = hosts.clone();
+        let address = node.address.clone();
+        requests.spawn(async move {
+            let status = hosts.host_status(&address).await.ok()?;
+            let replica = status.groups.into_iter().find(|replica| replica.group == group)?;
+            Some(FailedReplica { host: status.id, error: replica.last_error? })
+        });
+    }
+    let mut failed: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
+    failed.sort_by(|one, other| one.host.cmp(&other.host));
+    failed.dedup_by(|one, other| one.host == other.host);
+    survey.failed_replicas = failed;
+}
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let finding = |FailedReplica { host, error }: &FailedReplica| {
+        let advice = "fix that cause. The host's supervisor keeps restarting the replica, unless \
+                      its state has diverged. To follow that";
+        let command = format!("skiff hosts --nodes ADDRESSES{}", survey.access_flags);
+        let remedy = survey.remedy(advice, Command::from(command));
+        let problem = format!("the replica on `{host}` has failed: {error}");
+        let finding = Finding::warning("replica-failed", problem, remedy).on(host);
+        finding.critical_if(survey.leader().is_none())
+    };
+    survey.failed_replicas.iter().map(finding).collect()
+}
