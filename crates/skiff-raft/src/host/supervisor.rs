@@ -102,6 +102,34 @@ impl<M: Snapshots> Supervisor<M> {
         self.0.node(group)
     }
 
+    /// Runs `task` with each node that the supervisor has started or starts later. Use it for a
+    /// group's [leader tasks](Node::while_leader) and [feeds](Node::feed).
+    ///
+    /// The function receives the group's number and its node. Its future is spawned on the runtime
+    /// that called [`Host::supervise`], and is dropped once that node has stopped. A restart of the
+    /// replica calls the function again with the new node. A task that ends or panics is not repeated
+    /// before then.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let host = skiff::Host::builder().listen("127.0.0.1:0").start().await?;
+    /// let groups = host.supervise(|_, builder| builder.state_machine(skiff::Stateless))?;
+    /// groups.on_start(|group, node| async move {
+    ///     let mut watch = node.watch();
+    ///     while let Some(status) = watch.next().await {
+    ///         println!("the leader of group {group} is {:?}", status.leader);
+    ///     }
+    /// });
+    /// # host.stop().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn on_start<F>(&self, task: impl Fn(u64, Node<M>) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.0.add_task(Arc::new(move |group, node| Box::pin(task(group, node))));
+    }
+
     /// Creates a group whose voters are the hosts at these addresses, which include this host's.
     /// Call it on each of those hosts with the same list. The group is [ready](Node::ready) once all
     /// have done so. If this host is a member already, the call equals [`start`](Self::start).
@@ -136,5 +164,6 @@ impl<M: Snapshots> Supervisor<M> {
             let supervisor = self.clone();
             tokio::spawn(async move { reply(supervisor.start(group).await.map(drop)) });
         }
+        self.0.clear_tasks();
     }
 }

@@ -9,11 +9,12 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use skiff_replica::{Index, ReplicaError, Snapshots, Standing, StartError as ReplicaStartError};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
-    task::JoinHandle,
+    task::{JoinHandle, JoinSet},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -35,6 +36,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const LINGER: Duration = Duration::from_secs(1);
 
 type Configure<M> = Box<dyn Fn(u64, Builder) -> Builder<M> + Send + Sync>;
+/// Makes the program's task for a started node.
+pub(super) type Task<M> = Arc<dyn Fn(u64, Node<M>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The keepers of a host.
 pub(super) struct Keepers<M: Snapshots> {
@@ -43,12 +46,16 @@ pub(super) struct Keepers<M: Snapshots> {
     runtime: Handle,
     configure: Configure<M>,
     groups: Mutex<BTreeMap<u64, Entry<M>>>,
+    /// Locked after `groups`, so that each node gets each task exactly once.
+    tasks: Mutex<Vec<Task<M>>>,
 }
 
 struct Entry<M: Snapshots> {
     /// Boxed, because each channel allocates space for many requests.
     requests: mpsc::UnboundedSender<Box<Request<M>>>,
     node: Option<Node<M>>,
+    /// The program's tasks for the latest node.
+    tasks: JoinSet<()>,
 }
 
 /// A request for a running replica.
@@ -60,7 +67,28 @@ struct Request<M: Snapshots> {
 
 impl<M: Snapshots> Keepers<M> {
     pub(super) fn new(host: Host, runtime: Handle, configure: Configure<M>) -> Arc<Self> {
-        Arc::new(Self { host, runtime, configure, groups: Mutex::default() })
+        Arc::new(Self { host, runtime, configure, groups: Mutex::default(), tasks: Mutex::default() })
+    }
+
+    /// Runs `task` for each node that runs now or starts later.
+    pub(super) fn add_task(&self, task: Task<M>) {
+        let mut groups = lock(&self.groups);
+        for (group, entry) in groups.iter_mut() {
+            self.spawn_task(&task, *group, entry);
+        }
+        lock(&self.tasks).push(task);
+    }
+
+    /// Forgets the program's functions, which may own a handle of this supervisor.
+    pub(super) fn clear_tasks(&self) {
+        let _dropped_unlocked = std::mem::take(&mut *lock(&self.tasks));
+    }
+
+    fn spawn_task(&self, task: &Task<M>, group: u64, entry: &mut Entry<M>) {
+        let Some(node) = entry.node.clone() else { return };
+        let task = Arc::clone(task);
+        // The function is called inside the task, so it runs under no lock and its panic stays there.
+        entry.tasks.spawn_on(async move { task(group, node).await }, &self.runtime);
     }
 
     pub(super) fn node(&self, group: u64) -> Option<Node<M>> {
@@ -94,7 +122,7 @@ impl<M: Snapshots> Keepers<M> {
         let all = Arc::clone(self);
         let keeper = Keeper { all, group, state, backoff: BACKOFF_MIN, needs_stored: true };
         self.runtime.spawn(keeper.run(received));
-        Entry { requests, node: None }
+        Entry { requests, node: None, tasks: JoinSet::new() }
     }
 }
 
@@ -238,6 +266,8 @@ impl<M: Snapshots> Keeper<M> {
         }
         // An error of the driver hides the timeout of its workers.
         node.shared.stopper.workers.clone().all_ended().await;
+        // This comes after the stop, which has given graceful leader tasks their time.
+        self.cancel_tasks();
         match result {
             // If the removal did not reach the disk, the replica restarts and learns of it again.
             _ if is_removed(&node) => {
@@ -292,8 +322,18 @@ impl<M: Snapshots> Keeper<M> {
                 State::Running { node, .. } => Some(node.clone()),
                 _ => None,
             };
+            for task in lock(&self.all.tasks).iter() {
+                self.all.spawn_task(task, self.group, entry);
+            }
         }
         std::mem::replace(&mut self.state, state)
+    }
+
+    fn cancel_tasks(&self) {
+        if let Some(entry) = lock(&self.all.groups).get_mut(&self.group) {
+            // Dropping the set cancels its tasks.
+            entry.tasks = JoinSet::new();
+        }
     }
 
     /// The standing of the replica in the journal.
