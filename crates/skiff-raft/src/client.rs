@@ -24,7 +24,7 @@ use skiff_replica::{
 use skiff_tcp::{Address, TcpBuilder, TcpTransport};
 use tokio::time::Instant;
 
-pub use self::moves::{MoveError, MoveProgress};
+pub use self::moves::{DrainedTargets, MoveError, MoveProgress};
 use self::{
     cluster::Cluster,
     commands::Command,

@@ -26,6 +26,8 @@ mod threads;
 mod view_stream;
 
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use client::DrainedTargets;
 pub use client::{Client, MoveError, MoveProgress};
 pub use condition::{Condition, Impact};
 pub use error::{HostError, NodeError, ReadinessError, StartError};

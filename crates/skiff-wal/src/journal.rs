@@ -290,6 +290,18 @@ impl Journal {
         self.shared.queue.busy_for()
     }
 
+    /// Internal. Whether the host was marked as drained. Blocks.
+    #[doc(hidden)]
+    pub fn is_drained(&self) -> Result<bool, StoreError> {
+        self.shared.layout.is_drained()
+    }
+
+    /// Internal. Durably sets or clears that mark. Blocks.
+    #[doc(hidden)]
+    pub fn set_drained(&self, is_drained: bool) -> Result<(), StoreError> {
+        self.shared.layout.set_drained(is_drained)
+    }
+
     /// Deletes a group's log and directory, also on a full volume. Blocks.
     ///
     /// # Errors

@@ -174,6 +174,15 @@ fn print(hosts: &[HostStatus]) {
         report("stopped", |it| !it.running && !is_removed(it));
         report("removed", |it| is_removed(it));
         report("disk full", |it| it.disk_full);
+        if host.drained == Some(true) {
+            output::line(format_args!("{} is marked as drained", escaped(&host.id)));
+        }
+        if host.disk_nearly_full {
+            output::line(format_args!(
+                "the volume of {} is full or nearly full",
+                escaped(&host.id)
+            ));
+        }
         for error in &host.connection_errors {
             output::line(escaped(&connection_error(&host.id, error)));
         }

@@ -170,6 +170,7 @@ impl HostBuilder {
         // Without a data directory there is no journal. A group then keeps its log in memory,
         // unless it has a store of its own.
         let journal = open_journal(&options, &name).await?;
+        let is_drained = was_drained(journal.clone()).await?;
         // A stored name takes precedence over a generated one.
         let name = journal.as_ref().map_or(name, |journal| journal.name().to_owned());
 
@@ -199,7 +200,7 @@ impl HostBuilder {
             // The limits that all groups share, such as the memory for their queues.
             budgets: Budgets::new(pool, threads[0].clone(), options.max_queue_bytes),
             // The groups that run here; none yet.
-            register: Mutex::new(Register { journal, ..Register::default() }),
+            register: Mutex::new(Register { journal, is_drained, ..Register::default() }),
             name,
             options,
             own,
@@ -261,4 +262,10 @@ async fn open_journal(options: &Options, name: &str) -> Result<Option<Journal>, 
         Ok(opened) => Ok(Some(opened?)),
         Err(error) => Err(StoreError::Other(format!("the journal panicked: {error}")).into()),
     }
+}
+
+async fn was_drained(journal: Option<Journal>) -> Result<bool, StartError> {
+    let Some(journal) = journal else { return Ok(false) };
+    let read = spawn_blocking(move || journal.is_drained()).await;
+    Ok(read.map_err(|_| HostError::Stopped)??)
 }

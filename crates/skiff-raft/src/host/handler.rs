@@ -3,7 +3,7 @@
 //! A *host* runs the nodes of many clusters, its *groups*, behind one port. The mux, which shares
 //! the host's connections among them, delivers a group's messages on a *channel*. All other
 //! messages on accepted connections arrive here. The host answers handshakes and requests for its
-//! status or for the start of a replica, refuses other requests, and ignores the rest.
+//! status, its mark as drained, or the start or removal of an empty replica. It refuses other requests, and ignores the rest.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ use skiff_replica::{
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::{
-    hosting::{Hosting, RemoteStart},
+    hosting::{Hosting, RemoteAction, RemoteRequest},
     mux::{HostHandler, answer, refusal},
 };
 use crate::{
@@ -40,6 +40,9 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     let host = Arc::downgrade(host);
     let statuses = Arc::new(Semaphore::new(STATUSES_MAX));
     let starts = Starts::default();
+    let discards = Starts::default();
+    // One at a time, so that the file and the register end in the same state.
+    let marks = Arc::new(Semaphore::new(1));
     Arc::new(move |body, reply| {
         let Some(host) = host.upgrade() else { return };
         let address = host.mux.address().to_owned();
@@ -85,8 +88,26 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                 });
             }
             Body::Request(request) => {
-                if let Ask::StartReplica { group } = request.ask {
-                    return start_replica(&host, &starts, group, request.id, reply);
+                let id = request.id;
+                match request.ask {
+                    Ask::StartReplica { group } => {
+                        return ask_supervisor(
+                            &host,
+                            &starts,
+                            RemoteAction::Start,
+                            group,
+                            id,
+                            reply,
+                        );
+                    }
+                    Ask::DiscardReplica { group } => {
+                        let action = RemoteAction::Discard;
+                        return ask_supervisor(&host, &discards, action, group, id, reply);
+                    }
+                    Ask::SetDrained(is_drained) => {
+                        return set_drained(host, &marks, is_drained, id, reply);
+                    }
+                    _ => {}
                 }
                 let message = format!(
                     "{address} is a host of groups: name one with `Client::group` or --group, or \
@@ -100,7 +121,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
     })
 }
 
-/// The group of each unanswered request to start a replica.
+/// The group of each unanswered request to start a replica, or of each to discard one.
 type Starts = Arc<Mutex<Vec<u64>>>;
 
 /// Keeps a request in [`Starts`] until it is dropped.
@@ -144,9 +165,10 @@ fn with_starting(mut status: HostStatus, starting: Vec<u64>) -> HostStatus {
 }
 
 /// Passes the request `id` to the supervisor, if the host allows that.
-fn start_replica(
+fn ask_supervisor(
     host: &Hosting,
     starts: &Starts,
+    action: RemoteAction,
     group: u64,
     id: u64,
     reply: Box<dyn FnOnce(Body) + Send>,
@@ -160,21 +182,52 @@ fn start_replica(
         );
         return reply(refusal(id, "ENOTACCEPTING", message));
     };
+    if matches!(action, RemoteAction::Start) && lock(&host.register).is_drained {
+        let message = format!("the host `{name}` is drained; name it as a target to use it again");
+        return reply(refusal(id, "EDRAINED", message));
+    }
     let Some(pending) = PendingStart::admit(starts, group) else {
         return reply(refusal(id, "EBUSY", "too many replicas are starting; retry".to_owned()));
+    };
+    let (code, verb) = match action {
+        RemoteAction::Start => ("ESTART", "start"),
+        RemoteAction::Discard => ("EGROUP", "discard"),
     };
     let reply = Box::new(move |result: Result<(), StartError>| {
         drop(pending);
         reply(match result {
             Ok(()) => answer(id, Bytes::new()),
-            Err(error) => refusal(
-                id,
-                "ESTART",
-                format!("the host `{name}` cannot start the replica: {error}"),
-            ),
+            Err(error) => {
+                refusal(id, code, format!("the host `{name}` cannot {verb} the replica: {error}"))
+            }
         });
     });
-    if let Err(unsent) = supervisor.send(RemoteStart { group, reply }) {
+    if let Err(unsent) = supervisor.send(RemoteRequest { group, action, reply }) {
         (unsent.0.reply)(Err(HostError::Stopped.into()));
     }
+}
+
+/// Records whether the host is drained, and then answers the request `id`.
+fn set_drained(
+    host: Arc<Hosting>,
+    marks: &Arc<Semaphore>,
+    is_drained: bool,
+    id: u64,
+    reply: Box<dyn FnOnce(Body) + Send>,
+) {
+    let Ok(permit) = Arc::clone(marks).try_acquire_owned() else {
+        return reply(refusal(id, "EBUSY", "the host is storing its mark; retry".to_owned()));
+    };
+    lock(&host.register).is_drained = is_drained;
+    // A host that stops waits for this, because the journal must be closed by then.
+    let working = host.working.subscribe();
+    spawn_blocking(move || {
+        // A failing disk is a reason to drain a host, so it must not prevent the drain.
+        if let Some(Err(error)) = host.journal().map(|journal| journal.set_drained(is_drained)) {
+            tracing::warn!(host = host.name, %error, "a restart may forget whether the host is drained");
+        }
+        drop(working);
+        drop(permit);
+        reply(answer(id, Bytes::new()));
+    });
 }

@@ -5,11 +5,11 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
-use skiff_replica::{Index, Standing};
+use skiff_replica::{Index, Standing, storage::StoreReserve};
 use skiff_wal::journal::Journal;
 use tokio::sync::{mpsc, watch};
 
-use super::{mux::Mux, share::Budgets, turns::Turns};
+use super::{mux::Mux, share::Budgets, space, turns::Turns};
 use crate::{
     driver::{mailbox::Mailbox, shutdown::Stopper},
     error::{HostError, StartError},
@@ -53,8 +53,10 @@ pub(crate) struct Register {
     pub(crate) failures: BTreeMap<u64, Failure>,
     pub(crate) journal: Option<Journal>,
     pub(crate) is_stopping: bool,
+    /// A drain has begun, so the host starts no replica for another drain.
+    pub(crate) is_drained: bool,
     /// Set while the host is supervised.
-    pub(crate) supervisor: Option<mpsc::UnboundedSender<RemoteStart>>,
+    pub(crate) supervisor: Option<mpsc::UnboundedSender<RemoteRequest>>,
 }
 
 impl Register {
@@ -81,9 +83,18 @@ impl Failure {
     }
 }
 
-/// An administrator's request to start a replica.
-pub(crate) struct RemoteStart {
+/// What an administrator asks the supervisor to do with a replica.
+#[derive(Clone, Copy)]
+pub(crate) enum RemoteAction {
+    Start,
+    /// Deletes the replica if it is empty, and no leader is inviting it.
+    Discard,
+}
+
+/// An administrator's request to the supervisor.
+pub(crate) struct RemoteRequest {
     pub(crate) group: u64,
+    pub(crate) action: RemoteAction,
     pub(crate) reply: Box<dyn FnOnce(Result<(), StartError>) + Send>,
 }
 
@@ -177,6 +188,7 @@ impl Hosting {
                 status.last_error = Some(failure.error.clone());
             }
         }
+        let is_drained = register.is_drained;
         drop(register);
         HostStatus {
             id: self.name.clone(),
@@ -186,7 +198,15 @@ impl Hosting {
             tls: self.mux.transport.tls_status(),
             connection_errors: self.mux.transport.connection_errors(),
             accepts_replicas: self.own.accepts_replicas,
+            drained: Some(is_drained),
+            disk_nearly_full: self.is_nearly_full(),
         }
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        let Some(journal) = self.journal() else { return false };
+        let is_draining = journal.reserve() == StoreReserve::Draining;
+        journal.room().is_some_and(|room| space::is_nearly_full(&room, is_draining))
     }
 }
 

@@ -87,8 +87,7 @@ impl SpaceMonitor {
 
     fn announce(&mut self, host: &Hosting, room: &DiskSpace, is_draining: bool) {
         let free = room.free.saturating_sub(room.own);
-        let is_nearly_full =
-            is_draining || free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX);
+        let is_nearly_full = is_nearly_full(room, is_draining);
         self.is_urgent |= is_nearly_full;
         if !self.is_urgent && self.asked_at.elapsed() < INTERVAL {
             return;
@@ -116,6 +115,12 @@ impl SpaceMonitor {
             self.is_urgent = is_nearly_full;
         }
     }
+}
+
+/// `is_draining` tells whether the journal is using up its reserve.
+pub(super) fn is_nearly_full(room: &DiskSpace, is_draining: bool) -> bool {
+    let free = room.free.saturating_sub(room.own);
+    is_draining || free < (room.total / NEARLY_FULL_DIVISOR).min(NEARLY_FULL_MAX)
 }
 
 /// Stops all groups.

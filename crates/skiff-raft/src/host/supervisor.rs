@@ -18,7 +18,10 @@ use skiff_replica::Snapshots;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use self::keeper::Keepers;
-use super::{Host, hosting::RemoteStart};
+use super::{
+    Host,
+    hosting::{RemoteAction, RemoteRequest},
+};
 use crate::{
     error::{HostError, StartError},
     node::{Builder, Node},
@@ -51,7 +54,8 @@ impl Host {
     ///
     /// - A replica that fails is restarted after 1 s. The delay doubles up to a minute.
     /// - A replica that has diverged, or that the program [stops](Node::stop), stays stopped.
-    /// - A replica that was removed from its group is [deleted](Self::delete).
+    /// - A replica that was removed from its group is [deleted](Self::delete). So is an empty one
+    ///   that a [drain](crate::Client::drain_host) finds outside its group.
     /// - A replica that the program has started with [`group`](Self::group) is not supervised.
     ///
     /// ```
@@ -72,7 +76,7 @@ impl Host {
         configure: impl Fn(u64, Builder) -> Builder<M> + Send + Sync + 'static,
     ) -> Result<Supervisor<M>, StartError> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let (sender, remote_starts) = mpsc::unbounded_channel();
+        let (sender, remote_requests) = mpsc::unbounded_channel();
         let mut register = lock(&self.0.register);
         if register.is_stopping {
             return Err(HostError::Stopped.into());
@@ -89,7 +93,7 @@ impl Host {
             }
         }
         let supervisor = Supervisor(keepers);
-        runtime.spawn(supervisor.clone().serve(remote_starts));
+        runtime.spawn(supervisor.clone().serve(remote_requests));
         Ok(supervisor)
     }
 }
@@ -159,10 +163,15 @@ impl<M: Snapshots> Supervisor<M> {
     }
 
     /// Serves administrators' requests until the host stops.
-    async fn serve(self, mut requests: mpsc::UnboundedReceiver<RemoteStart>) {
-        while let Some(RemoteStart { group, reply }) = requests.recv().await {
-            let supervisor = self.clone();
-            tokio::spawn(async move { reply(supervisor.start(group).await.map(drop)) });
+    async fn serve(self, mut requests: mpsc::UnboundedReceiver<RemoteRequest>) {
+        while let Some(RemoteRequest { group, action, reply }) = requests.recv().await {
+            let keepers = Arc::clone(&self.0);
+            tokio::spawn(async move {
+                reply(match action {
+                    RemoteAction::Start => keepers.start(group, None).await.map(drop),
+                    RemoteAction::Discard => keepers.discard(group).await,
+                });
+            });
         }
         self.0.clear_tasks();
     }

@@ -27,6 +27,13 @@ pub struct HostStatus {
     /// Whether it [accepts replicas](crate::HostBuilder::accept_replicas) from administrators.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accepts_replicas: bool,
+    /// Whether a [drain](crate::Client::drain_host) has begun on it, so that other drains avoid it.
+    /// `None` if its release keeps no such record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained: Option<bool>,
+    /// Whether its volume is full or nearly so. A drain moves no replica to such a host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disk_nearly_full: bool,
 }
 
 /// A short status of one replica on a host.

@@ -37,6 +37,8 @@ const fn required_role(ask: &Ask) -> Role {
         | Ask::Demote { .. }
         | Ask::Transfer { .. }
         | Ask::StartReplica { .. }
+        | Ask::SetDrained(_)
+        | Ask::DiscardReplica { .. }
         | Ask::Snapshot
         | Ask::Backup { .. }
         | Ask::Compare => Role::Admin,

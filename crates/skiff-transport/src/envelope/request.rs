@@ -88,6 +88,13 @@ pub enum Ask {
         /// The group's number.
         group: u64,
     },
+    /// Has a host record whether it is drained. The response is empty. Internal; not a stable API.
+    #[doc(hidden)]
+    SetDrained(bool),
+    /// Has a host delete its replica of a group, if that is empty and has no invitation. The
+    /// response is empty. Internal; not a stable API.
+    #[doc(hidden)]
+    DiscardReplica { group: u64 },
 }
 
 impl Ask {

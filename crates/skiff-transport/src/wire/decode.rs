@@ -467,6 +467,8 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         Some(pb::request::Ask::Compare(pb::Compare {})) => Ask::Compare,
         Some(pb::request::Ask::HostStatus(pb::Status {})) => Ask::HostStatus,
         Some(pb::request::Ask::StartReplica(group)) => Ask::StartReplica { group },
+        Some(pb::request::Ask::SetDrained(is_drained)) => Ask::SetDrained(is_drained),
+        Some(pb::request::Ask::DiscardReplica(group)) => Ask::DiscardReplica { group },
         Some(pb::request::Ask::LogTime(pb::LogTime {})) => Ask::Time,
         Some(pb::request::Ask::Backup(pb::Backup { position, offset, bytes_max })) => {
             let position = position.map(|position| core_position(Some(position)));

@@ -292,6 +292,8 @@ fn operation(ask: &Ask) -> pb::request::Ask {
         // number.
         Ask::HostStatus => pb::request::Ask::HostStatus(pb::Status {}),
         Ask::StartReplica { group } => pb::request::Ask::StartReplica(*group),
+        Ask::SetDrained(is_drained) => pb::request::Ask::SetDrained(*is_drained),
+        Ask::DiscardReplica { group } => pb::request::Ask::DiscardReplica(*group),
         Ask::Time => pb::request::Ask::LogTime(pb::LogTime {}),
         Ask::Backup { position: at, offset, bytes_max } => {
             // Without a position, the request starts a backup. With one, it reads a chunk of that

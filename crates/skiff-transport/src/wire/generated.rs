@@ -329,7 +329,7 @@ pub struct Request {
     pub forward: bool,
     #[prost(
         oneof = "request::Ask",
-        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37, 38"
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37, 38, 39, 40"
     )]
     pub ask: ::core::option::Option<request::Ask>,
 }
@@ -373,6 +373,12 @@ pub mod request {
         /// The group of which a host is to start a replica.
         #[prost(uint64, tag = "38")]
         StartReplica(u64),
+        /// Whether a host is to count as drained from now on.
+        #[prost(bool, tag = "39")]
+        SetDrained(bool),
+        /// The group of which a host is to delete an empty replica.
+        #[prost(uint64, tag = "40")]
+        DiscardReplica(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -24,6 +24,8 @@ use crate::{
 
 /// A copy of a replica's identity. It lets the replica rejoin if the journal loses it.
 const REPLICA: &str = "REPLICA";
+/// An empty file that marks the host as drained.
+const DRAINED: &str = "DRAINED";
 /// The suffix of a group's directory while the group is being deleted.
 const DELETING: &str = ".deleting";
 
@@ -51,6 +53,22 @@ impl Layout {
 
     pub(super) fn group(&self, group: u64) -> PathBuf {
         self.groups().join(group.to_string())
+    }
+
+    pub(super) fn is_drained(&self) -> Result<bool, StoreError> {
+        Ok(list(&self.root)?.iter().any(|name| name == DRAINED))
+    }
+
+    pub(super) fn set_drained(&self, is_drained: bool) -> Result<(), StoreError> {
+        let root = FileDisk::new(&self.root);
+        let changed = match (self.is_drained()?, is_drained) {
+            (false, true) => root.create(DRAINED).and_then(|file| file.sync()),
+            (true, false) => root.remove(DRAINED),
+            // An earlier attempt may have failed before its sync.
+            _ => Ok(()),
+        };
+        let synced = changed.and_then(|()| root.sync_dir());
+        synced.map_err(|error| disk::failed("change", root.path(DRAINED), error))
     }
 
     /// The data directories that are being imported, by group.

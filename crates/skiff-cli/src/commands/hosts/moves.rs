@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skiff::{Address, MoveError, MoveProgress};
+use skiff::{Address, DrainedTargets, MoveError, MoveProgress};
 
 use crate::{
     connect::Nodes,
@@ -21,9 +21,10 @@ const EXPLAINED_MAX: usize = 10;
 pub(super) enum Move {
     /// Move all replicas of a host to the other hosts
     #[command(mut_args = adapt, after_help = "\
-Each replica goes to the host with the fewest replicas that is not in its group. The groups keep
-serving. Exit code 1 if a group could not move, or any host did not respond. After a failure
-or an interruption, repeat the command to resume.
+Each replica goes to the host with the fewest replicas that is not in its group. It avoids full
+hosts, and leaves a host on which it fails. A drained host takes no replica unless --to names it.
+The groups keep serving. Exit code 1 if a group could not move, or any host did not respond. After
+a failure or an interruption, repeat the command to resume.
 
 Example:
   skiff hosts drain a --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003,127.0.0.1:7004")]
@@ -80,16 +81,25 @@ pub(super) async fn run(command: Move) -> Result<(), Failure> {
     }
     let client = nodes.client()?;
     let result = match &command {
-        Move::Drain { to, .. } if to.is_empty() => {
-            client.drain_host(name, &nodes.nodes, progress_printer()).await
+        Move::Drain { to, .. } => {
+            let drained = if to.is_empty() { DrainedTargets::Avoid } else { DrainedTargets::Use };
+            let mut targets: Vec<String> = to.iter().map(|it| it.as_str().to_owned()).collect();
+            if targets.is_empty() {
+                targets.clone_from(&nodes.nodes);
+            }
+            client.drain_host_to(name, targets, drained, &mut progress_printer()).await
         }
-        Move::Drain { to, .. } => client.drain_host(name, to.clone(), progress_printer()).await,
         Move::Replace { address, .. } => {
             client.replace_host(name, address.as_str(), progress_printer()).await
         }
     };
-    if *json && let Ok(progress) | Err(MoveError::Incomplete(progress)) = &result {
-        print_json(name, progress)?;
+    if let Ok(progress) | Err(MoveError::Incomplete(progress)) = &result {
+        if *json {
+            print_json(name, progress)?;
+        }
+        for (target, reason) in &progress.avoided {
+            output::note(escaped(&format!("avoided `{target}`, which {reason}")));
+        }
     }
     let name = escaped(name);
     match result {
@@ -118,9 +128,12 @@ fn progress_printer() -> impl FnMut(&MoveProgress) {
 }
 
 fn print_json(name: &str, progress: &MoveProgress) -> Result<(), Failure> {
-    let failed = progress.failed.iter().map(
-        |(group, error)| json!({ "group": group, "code": error.code(), "error": error.to_string() }),
-    );
+    let failed = progress.failed.iter().map(|(group, error)| {
+        let waiting = progress.waiting.get(group);
+        json!({ "group": group, "code": error.code(), "error": error.to_string(), "waiting": waiting })
+    });
+    let avoided = progress.avoided.iter();
+    let avoided = avoided.map(|(name, reason)| json!({ "name": name, "reason": reason }));
     let unreachable = progress.unreachable.iter();
     let unreachable = unreachable.map(|(at, error)| json!({ "address": at, "error": error }));
     output::json(&json!({
@@ -129,6 +142,7 @@ fn print_json(name: &str, progress: &MoveProgress) -> Result<(), Failure> {
         "moved": progress.moved,
         "failed": failed.collect::<Vec<_>>(),
         "unreachable": unreachable.collect::<Vec<_>>(),
+        "avoided": avoided.collect::<Vec<_>>(),
     }))
 }
 
@@ -137,6 +151,9 @@ fn incomplete(name: &str, progress: &MoveProgress) -> Failure {
     let mut lines = vec![format!("groups may still depend on `{name}`; {moved} of {total} moved")];
     for (group, error) in failed.iter().take(EXPLAINED_MAX) {
         lines.push(escaped(&format!("  group {group}: {error}")));
+        if let Some(wait) = progress.waiting.get(group) {
+            lines.push(escaped(&format!("    {wait}")));
+        }
     }
     if failed.len() > EXPLAINED_MAX {
         lines.push(format!("  and {} more, which --json lists", failed.len() - EXPLAINED_MAX));

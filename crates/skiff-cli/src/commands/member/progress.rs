@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use indicatif::HumanBytes;
-use skiff::{Client, MemberRole, Status};
+use skiff::{Client, Status};
 use skiff_kv::Kv;
 
 use crate::{
@@ -30,23 +30,7 @@ pub(super) async fn show(client: Client<Kv>, nodes: &Nodes) -> Infallible {
 }
 
 fn describe(leader: &Status) -> String {
-    let mut reasons = leader.waiting_for.clone();
-    for member in leader.members.iter().filter(|member| member.role() == MemberRole::Joining) {
-        let name = &member.name;
-        // A voter that is being replaced may have the same address.
-        let peer = leader.peers.iter().find(|peer| peer.address == member.address && !peer.voter);
-        let Some(peer) = peer.filter(|peer| peer.connected) else {
-            reasons.push(format!("`{name}` is not connected"));
-            continue;
-        };
-        if let Some(transfer) = peer.transfer {
-            let kept = HumanBytes(transfer.kept);
-            let size = HumanBytes(transfer.size);
-            reasons.push(format!("`{name}` has received {kept} of a snapshot of {size}"));
-        } else if let Some(matched) = peer.matched.filter(|matched| *matched < leader.committed) {
-            reasons.push(format!("`{name}` has {matched} of {} entries", leader.committed));
-        }
-    }
+    let mut reasons = leader.change_waits(|bytes| HumanBytes(bytes).to_string());
     // An invited node that does not respond is no member yet.
     for error in leader.connection_errors.iter().filter(|error| !error.incoming) {
         reasons.push(connection_error(&leader.id, error));

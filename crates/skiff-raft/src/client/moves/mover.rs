@@ -1,21 +1,22 @@
 //! Moves one group's replica from the source to a target.
 
-use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use skiff_replica::{ChangeError, ChangeRejection};
+use skiff_replica::{ChangeError, ChangeRejection, transport::Ask};
 use tokio::time::{Instant, sleep};
 
-use super::survey::{Host, Survey, View};
+use super::{
+    DRAINED,
+    survey::{Survey, View},
+    target::{self, Fault, Target},
+};
 use crate::{
     client::link::refusal,
     status::{MemberRole, MemberStatus, NodeStanding},
 };
 
 /// The pause before a group is examined again.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 const NO_LEADER: ChangeError = ChangeError::NotLeader { leader: None };
 /// The error of a move that the leader may still complete.
 const UNFINISHED: ChangeError = ChangeError::Timeout { begun: true };
@@ -23,19 +24,10 @@ const UNFINISHED: ChangeError = ChangeError::Timeout { begun: true };
 pub(super) struct Mover<'a> {
     survey: &'a Survey,
     source: &'a str,
-    targets: Vec<Target<'a>>,
+    targets: &'a [Target<'a>],
     /// The time that each group may take.
     timeout: Duration,
     began: Instant,
-}
-
-struct Target<'a> {
-    host: &'a Host,
-    /// Its replicas, including those that this call has assigned to it.
-    replicas: AtomicUsize,
-    /// Whether a group has waited in vain for this host. The remaining groups then avoid it, instead
-    /// of using up a timeout each.
-    is_down: AtomicBool,
 }
 
 /// One group's choice of a target.
@@ -43,9 +35,23 @@ struct Target<'a> {
 struct Choice<'a> {
     /// Kept between attempts, because another choice would leave an empty replica behind.
     target: Option<&'a Target<'a>>,
-    /// The names of the hosts that have refused to start the replica.
-    refused_by: Vec<&'a str>,
+    /// The targets that cannot take this group, by name, each with the reason.
+    rejected: BTreeMap<&'a str, String>,
+    /// The error of the last target that was given up for a refusal or for its silence.
     last_refusal: Option<ChangeError>,
+}
+
+/// Why a group has not moved.
+pub(super) struct Failure {
+    pub(super) error: ChangeError,
+    /// The target, and what the leader is waiting for.
+    pub(super) wait: Option<String>,
+}
+
+impl From<ChangeError> for Failure {
+    fn from(error: ChangeError) -> Self {
+        Self { error, wait: None }
+    }
 }
 
 /// Why an attempt has not moved the group.
@@ -60,15 +66,9 @@ impl<'a> Mover<'a> {
     pub(super) fn new(
         survey: &'a Survey,
         source: &'a str,
-        targets: Vec<&'a Host>,
+        targets: &'a [Target<'a>],
         timeout: Duration,
     ) -> Self {
-        let target = |host: &'a Host| Target {
-            host,
-            replicas: host.status.groups.len().into(),
-            is_down: false.into(),
-        };
-        let targets = targets.into_iter().map(target).collect();
         Self { survey, source, targets, timeout, began: Instant::now() }
     }
 
@@ -85,42 +85,54 @@ impl<'a> Mover<'a> {
 
     /// Returns whether the source had a replica to move. A group that was changing its leader during
     /// the survey may turn out to have none.
-    pub(super) async fn move_group(&self, group: u64) -> Result<bool, ChangeError> {
-        let lists_source = |view: &View| {
-            view.leader.is_some() && view.members.iter().any(|it| it.name == self.source)
-        };
-        let mut had_replica = self.survey.groups.get(&group).is_some_and(lists_source);
-        let deadline = Instant::now() + self.timeout;
+    pub(super) async fn move_group(&self, group: u64) -> Result<bool, Failure> {
+        let mut had_replica =
+            self.survey.groups.get(&group).is_some_and(|it| it.lists(self.source));
+        let mut deadline = Instant::now() + self.timeout;
         let mut choice = Choice::default();
         let mut had_leader = self.survey.had_leader(group);
         loop {
             let view = self.survey.view(group, choice.target.map(|it| it.host)).await;
             if self.is_done(&view) {
                 if self.survey.has_stray_replica(group, self.source) {
-                    return Err(stray_replica(self.source));
+                    return Err(stray_replica(self.source).into());
                 }
                 return Ok(had_replica);
             }
-            had_replica |= lists_source(&view);
+            had_replica |= view.lists(self.source);
             // The groups without a quorum share one timeout, since there may be thousands.
             had_leader |= view.leader.is_some();
             if !had_leader && self.began.elapsed() >= self.timeout {
-                return Err(NO_LEADER);
+                return Err(NO_LEADER.into());
             }
             let result = self.attempt(group, &view, &mut choice).await;
             match result {
-                Err(Setback::Final(error)) => return Err(error),
+                Err(Setback::Final(error)) => return Err(error.into()),
                 _ if Instant::now() < deadline => sleep(PAUSE).await,
                 Ok(()) => return Ok(true),
-                Err(Setback::Transient(error)) => return Err(error),
+                Err(Setback::Transient(error)) => {
+                    return Err(Failure { error, wait: self.describe_wait(group, &choice).await });
+                }
+                // A target has the whole timeout to return, so the next one needs its own.
                 Err(Setback::TargetDown(error)) => {
-                    if let Some(target) = choice.target {
-                        target.is_down.store(true, Relaxed);
+                    if let Some(target) = choice.target.take() {
+                        target.exclude("has stopped responding".to_owned());
                     }
-                    return Err(error);
+                    choice.last_refusal = Some(error);
+                    deadline = Instant::now() + self.timeout;
                 }
             }
         }
+    }
+
+    async fn describe_wait(&self, group: u64, choice: &Choice<'_>) -> Option<String> {
+        let target = choice.target?;
+        let mut parts =
+            vec![format!("the target is `{}` at {}", target.name(), target.host.address)];
+        if let Some(leader) = self.survey.view(group, Some(target.host)).await.leader {
+            parts.extend(leader.waits);
+        }
+        Some(parts.join("; "))
     }
 
     /// Whether the group no longer depends on the source's old replica.
@@ -155,60 +167,95 @@ impl<'a> Mover<'a> {
         if let Some(host) = self.survey.host_outside_supervisor(group) {
             return Err(Setback::Final(unsupervised(&host.status.id)));
         }
-        let host = self.choose(group, view, choice)?.host;
-        match self.survey.client.start_replica(group, &host.address).await {
-            Ok(()) => {}
-            Err(ChangeError::Disconnected) => {
+        let client = self.survey.client.group(group);
+        client.cluster.prefer(leader.address.clone());
+        // A voter's next successor supersedes the previous one, but a learner's does not.
+        if let Some(abandoned) = self.abandoned_learner(view, choice) {
+            client.remove(&abandoned.name).await.map_err(Setback::Transient)?;
+            return Err(Setback::Transient(UNFINISHED));
+        }
+        let target = self.choose(group, view, choice)?;
+        self.start_replica(group, target, choice).await?;
+        let Err(error) = client.replace(self.source, &target.host.status.address).await else {
+            return Ok(());
+        };
+        match error {
+            ChangeError::Other(_) => return Err(Setback::Final(error)),
+            ChangeError::Refused { why: ChangeRejection::TooOld, .. } => {
+                choice.reject(target, format!("cannot join group {group}: {error}"));
+                choice.last_refusal = Some(error.clone());
+            }
+            // The target may have a stale replica from an earlier stay, which now learns of its
+            // removal. The next attempt starts an empty one.
+            ChangeError::Refused { why: ChangeRejection::NotFresh, .. } => {}
+            _ => match target.fault(&self.survey.client, group).await {
+                Some(Fault::OfHost(reason)) => target.exclude(reason),
+                Some(Fault::OfReplica(reason)) => choice.reject(target, reason),
+                None => {}
+            },
+        }
+        Err(Setback::Transient(error))
+    }
+
+    async fn start_replica<'s>(
+        &'s self,
+        group: u64,
+        target: &'s Target<'s>,
+        choice: &mut Choice<'s>,
+    ) -> Result<(), Setback> {
+        let address = &target.host.address;
+        let Err(error) = self.survey.client.ask_host(address, &Ask::StartReplica { group }).await
+        else {
+            return Ok(());
+        };
+        match &error {
+            ChangeError::Disconnected => {
                 let message =
-                    format!("no response from {}: start that host, or use another", host.address);
+                    format!("no response from {address}: start that host, or use another");
                 let why = ChangeRejection::NobodyThere;
                 return Err(Setback::TargetDown(ChangeError::Refused { why, message }));
             }
-            Err(error @ ChangeError::Other(_)) => {
-                choice.target = None;
-                choice.refused_by.push(&host.status.id);
+            // A drain of that host has begun since the survey.
+            _ if error.code() == DRAINED => target.exclude(target::DRAINED.to_owned()),
+            ChangeError::Other(_) => {
+                choice.reject(target, format!("has refused group {group}: {error}"));
                 choice.last_refusal = Some(error.clone());
-                return Err(Setback::Transient(error));
             }
-            Err(error) => return Err(Setback::Transient(error)),
+            // A start can also wait for space.
+            _ => {
+                if let Some(Fault::OfHost(reason)) = target.fault(&self.survey.client, group).await
+                {
+                    target.exclude(reason);
+                }
+            }
         }
-        let client = self.survey.client.group(group);
-        client.cluster.prefer(leader.address.clone());
-        client.replace(self.source, &host.status.address).await.map_err(|error| match error {
-            ChangeError::Other(_) | ChangeError::Refused { why: ChangeRejection::TooOld, .. } => {
-                Setback::Final(error)
-            }
-            // This includes `NotFresh`. The target may have a stale replica from an earlier stay,
-            // which now learns of its removal. The next attempt starts an empty one.
-            _ => Setback::Transient(error),
+        Err(Setback::Transient(error))
+    }
+
+    fn is_successor(&self, member: &MemberStatus) -> bool {
+        member.replaces.as_deref() == Some(self.source)
+    }
+
+    /// The successor of a learner, if its host has turned out to be unable to take the replica.
+    fn abandoned_learner<'v>(
+        &self,
+        view: &'v View,
+        choice: &Choice<'_>,
+    ) -> Option<&'v MemberStatus> {
+        view.members.iter().find(|member| {
+            member.role() == MemberRole::Learner
+                && self.is_successor(member)
+                && self.targets.iter().any(|it| it.runs(member) && choice.obstacle(it).is_some())
         })
     }
 
-    /// Chooses the target, and prefers one at which an earlier attempt or call has begun.
+    /// Chooses the target, and prefers one at which an earlier attempt or another call has begun.
     fn choose<'s>(
         &'s self,
         group: u64,
         view: &View,
         choice: &mut Choice<'s>,
     ) -> Result<&'s Target<'s>, Setback> {
-        let is_successor = |it: &MemberStatus| it.replaces.as_deref() == Some(self.source);
-        let is_eligible = |target: &&Target<'_>| {
-            let name = target.host.status.id.as_str();
-            // Using another member as the replacement would leave the group a replica short.
-            let is_member = view.members.iter().any(|it| it.name == name && !is_successor(it));
-            (!is_member || name == self.source)
-                && !target.is_down.load(Relaxed)
-                && !choice.refused_by.contains(&name)
-        };
-        if let Some(target) = choice.target.filter(is_eligible) {
-            return Ok(target);
-        }
-        let best = self.targets.iter().filter(is_eligible).min_by_key(|target| {
-            let is_joining = view.members.iter().any(|it| is_successor(it) && target.runs(it));
-            let replica = target.host.replica(group);
-            let is_waiting = replica.is_some_and(|it| it.standing == NodeStanding::Fresh.as_str());
-            (!is_joining, !is_waiting, target.replicas.load(Relaxed))
-        });
         // A leader of an earlier release does not report which member a joining one replaces. That
         // leader may be moving this very replica, which a second target would undo.
         let is_unclear = |it: &MemberStatus| {
@@ -216,22 +263,51 @@ impl<'a> Mover<'a> {
                 && it.replaces.is_none()
                 && self.targets.iter().any(|target| target.runs(it))
         };
-        if view.members.iter().any(is_unclear) {
+        if choice.target.is_none() && view.members.iter().any(is_unclear) {
             return Err(Setback::Transient(UNFINISHED));
         }
+        let is_chosen =
+            |target: &Target<'_>| choice.target.is_some_and(|it| std::ptr::eq(it, target));
+        let is_eligible = |target: &&Target<'_>| {
+            // Using another member as the replacement would leave the group a replica short. Only
+            // the leader that added a learner's successor knows it as such.
+            let is_other_member = |it: &MemberStatus| {
+                let may_succeed = is_chosen(target) && it.role() != MemberRole::Voter;
+                it.name == target.name() && !self.is_successor(it) && !may_succeed
+            };
+            (target.name() == self.source || !view.members.iter().any(is_other_member))
+                && choice.obstacle(target).is_none()
+        };
+        let best = self.targets.iter().filter(is_eligible).min_by_key(|target| {
+            // Two calls that each kept their own choice would supersede each other for ever.
+            let is_joining = view.members.iter().any(|it| self.is_successor(it) && target.runs(it));
+            let replica = target.host.replica(group);
+            let has_failed = replica.is_some_and(|it| it.last_error.is_some());
+            let is_waiting = replica.is_some_and(|it| it.standing == NodeStanding::Fresh.as_str());
+            (!is_joining, !is_chosen(target), has_failed, !is_waiting, target.replicas())
+        });
         let Some(target) = best else {
-            let error = choice.last_refusal.take().unwrap_or_else(|| no_target(&self.targets));
+            let error =
+                choice.last_refusal.take().unwrap_or_else(|| no_target(self.targets, choice));
             return Err(Setback::Final(error));
         };
-        target.replicas.fetch_add(1, Relaxed);
+        if !is_chosen(target) {
+            target.assign();
+        }
         choice.target = Some(target);
         Ok(target)
     }
 }
 
-impl Target<'_> {
-    fn runs(&self, member: &MemberStatus) -> bool {
-        member.name == self.host.status.id && member.address == self.host.status.address
+impl<'a> Choice<'a> {
+    fn reject(&mut self, target: &Target<'a>, reason: String) {
+        target.reject(reason.clone());
+        self.rejected.insert(target.name(), reason);
+    }
+
+    /// Why a target cannot take this group, whatever the group's members.
+    fn obstacle(&self, target: &Target<'_>) -> Option<String> {
+        target.exclusion().or_else(|| self.rejected.get(target.name()).cloned())
     }
 }
 
@@ -252,16 +328,15 @@ fn unsupervised(host: &str) -> ChangeError {
 }
 
 /// Names each target, because a new host may have been given a member's name by mistake.
-fn no_target(targets: &[Target<'_>]) -> ChangeError {
+fn no_target(targets: &[Target<'_>], choice: &Choice<'_>) -> ChangeError {
     let mut reasons = Vec::new();
-    for Target { host, is_down, .. } in targets {
-        let reason =
-            if is_down.load(Relaxed) { "has stopped responding" } else { "has a member's name" };
-        reasons.push(format!("`{}` at {} {reason}", host.status.id, host.address));
+    for target in targets {
+        let reason = choice.obstacle(target).unwrap_or_else(|| "has a member's name".to_owned());
+        reasons.push(format!("`{}` at {} {reason}", target.name(), target.host.address));
     }
     let message = format!(
-        "no host can take the replica ({}); use a running host whose name is not in the group",
-        reasons.join(", ")
+        "no host can take the replica ({}); use a working host whose name is not in the group",
+        reasons.join("; ")
     );
     refusal("ENOTARGET", message).into()
 }

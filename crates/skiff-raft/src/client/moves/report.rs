@@ -20,6 +20,11 @@ pub struct MoveProgress {
     /// The addresses at which no host responded, each with the cause. Such a host may have further
     /// groups that need to move.
     pub unreachable: BTreeMap<String, String>,
+    /// For a failed group whose move had begun: the target, and what the leader is waiting for.
+    pub waiting: BTreeMap<u64, String>,
+    /// The names of the targets that some or all groups have avoided, each with the reason, such as
+    /// "has a full or nearly full volume".
+    pub avoided: BTreeMap<String, String>,
 }
 
 /// Why a host was not completely drained or replaced.
@@ -55,6 +60,7 @@ fn first_causes(progress: &MoveProgress) -> String {
     let mut causes = Vec::new();
     if let Some((group, error)) = progress.failed.first_key_value() {
         causes.push(format!("; group {group}: {error}"));
+        causes.extend(progress.waiting.get(group).map(|wait| format!(" ({wait})")));
     }
     if let Some((address, reason)) = progress.unreachable.first_key_value() {
         causes.push(format!("; the groups at {address} are unknown: {reason}"));

@@ -26,6 +26,8 @@ pub(super) struct Survey {
     pub(super) client: Client<()>,
     /// Each contacted address, with its host or the reason why none responded.
     hosts: BTreeMap<String, Result<Host, String>>,
+    /// The addresses of the hosts that may take replicas.
+    targets: Vec<String>,
     pub(super) groups: BTreeMap<u64, View>,
     /// How far each of the source's `member` replicas had come; `None` if it did not respond.
     baselines: BTreeMap<u64, Option<Baseline>>,
@@ -66,6 +68,8 @@ pub(super) struct Leader {
     pub(super) address: String,
     /// The addresses at which the leader has found the very member that it expects there.
     pub(super) reaches: Vec<String>,
+    /// What its new members are waiting for.
+    pub(super) waits: Vec<String>,
 }
 
 impl Host {
@@ -84,6 +88,7 @@ impl Survey {
         let mut survey = Self {
             client,
             hosts: BTreeMap::new(),
+            targets: targets.to_vec(),
             groups: BTreeMap::new(),
             baselines: BTreeMap::new(),
         };
@@ -175,13 +180,24 @@ impl Survey {
 
     /// Asks a group's replicas for its current membership. `target` may have a replica by now.
     pub(super) async fn view(&self, group: u64, target: Option<&Host>) -> View {
+        let may_run = |host: &&Host| {
+            host.replica(group).is_some() || target.is_some_and(|it| it.address == host.address)
+        };
+        let view = self.view_of(group, self.responding().filter(may_run).collect()).await;
+        if view.leader.is_some() {
+            return view;
+        }
+        // Another call may have moved the group since the survey, and its leadership too.
+        let is_further = |host: &&Host| !may_run(host) && self.targets.contains(&host.address);
+        let further = self.view_of(group, self.responding().filter(is_further).collect()).await;
+        if further.leader.is_some() { further } else { view }
+    }
+
+    async fn view_of(&self, group: u64, hosts: Vec<&Host>) -> View {
         let client = &self.client.group(group);
         let mut requests = FuturesUnordered::new();
-        for host in self.responding() {
-            if host.replica(group).is_some() || target.is_some_and(|it| it.address == host.address)
-            {
-                requests.push(async move { (host, client.status(&host.address).await) });
-            }
+        for host in hosts {
+            requests.push(async move { (host, client.status(&host.address).await) });
         }
         let baseline = self.baselines.get(&group).and_then(Option::as_ref);
         let mut members = Vec::new();
@@ -262,7 +278,7 @@ impl Survey {
         unreachable
     }
 
-    fn responding(&self) -> impl Iterator<Item = &Host> {
+    pub(super) fn responding(&self) -> impl Iterator<Item = &Host> {
         self.hosts.values().flatten()
     }
 
@@ -272,10 +288,16 @@ impl Survey {
 }
 
 impl View {
+    /// Whether a leader has responded, and lists a member with this name.
+    pub(super) fn lists(&self, name: &str) -> bool {
+        self.leader.is_some() && self.members.iter().any(|it| it.name == name)
+    }
+
     fn of_leader(host: &Host, status: Status) -> Self {
+        let waits = status.change_waits(|bytes| format!("{bytes} bytes"));
         let reached = status.peers.into_iter().filter(|it| it.address_reachable == Some(true));
         let reaches = reached.map(|it| it.address).chain([status.address]).collect();
-        let leader = Leader { name: status.id, address: host.address.clone(), reaches };
+        let leader = Leader { name: status.id, address: host.address.clone(), reaches, waits };
         Self { leader: Some(leader), members: status.members }
     }
 }
@@ -296,6 +318,7 @@ mod tests {
         let mut survey = Survey {
             client: Client::new("skiff", [&address]).unwrap().with_timeout(timeout),
             hosts: BTreeMap::new(),
+            targets: Vec::new(),
             groups: BTreeMap::new(),
             baselines: BTreeMap::new(),
         };

@@ -58,16 +58,26 @@ struct Entry<M: Snapshots> {
     tasks: JoinSet<()>,
 }
 
-/// A request for a running replica.
-struct Request<M: Snapshots> {
-    /// The hosts with which to create the group, if the replica may do that.
-    founders: Option<Vec<String>>,
-    reply: oneshot::Sender<Result<Node<M>, StartError>>,
+enum Request<M: Snapshots> {
+    /// Asks for a running replica.
+    Start {
+        /// The hosts with which to create the group, if the replica may do that.
+        founders: Option<Vec<String>>,
+        reply: oneshot::Sender<Result<Node<M>, StartError>>,
+    },
+    /// Asks to delete an empty replica.
+    Discard { reply: oneshot::Sender<Result<(), StartError>> },
 }
 
 impl<M: Snapshots> Keepers<M> {
     pub(super) fn new(host: Host, runtime: Handle, configure: Configure<M>) -> Arc<Self> {
-        Arc::new(Self { host, runtime, configure, groups: Mutex::default(), tasks: Mutex::default() })
+        Arc::new(Self {
+            host,
+            runtime,
+            configure,
+            groups: Mutex::default(),
+            tasks: Mutex::default(),
+        })
     }
 
     /// Runs `task` for each node that runs now or starts later.
@@ -108,13 +118,23 @@ impl<M: Snapshots> Keepers<M> {
         founders: Option<Vec<String>>,
     ) -> Result<Node<M>, StartError> {
         let (reply, result) = oneshot::channel();
+        self.send(group, Request::Start { founders, reply });
+        result.await.map_err(|_| HostError::Stopped)?
+    }
+
+    pub(super) async fn discard(self: &Arc<Self>, group: u64) -> Result<(), StartError> {
+        let (reply, result) = oneshot::channel();
+        self.send(group, Request::Discard { reply });
+        result.await.map_err(|_| HostError::Stopped)?
+    }
+
+    fn send(self: &Arc<Self>, group: u64, request: Request<M>) {
         // Sent under the lock, so that the keeper cannot end without seeing the request.
         _ = lock(&self.groups)
             .entry(group)
             .or_insert_with(|| self.spawn(group, State::Stopped))
             .requests
-            .send(Box::new(Request { founders, reply }));
-        result.await.map_err(|_| HostError::Stopped)?
+            .send(Box::new(request));
     }
 
     fn spawn(self: &Arc<Self>, group: u64, state: State<M>) -> Entry<M> {
@@ -166,10 +186,12 @@ impl<M: Snapshots> Keeper<M> {
             // The steps are boxed, so that a waiting keeper takes little memory.
             tokio::select! {
                 biased;
-                Some(request) = requests.recv() => {
-                    let Request { founders, reply } = *request;
-                    _ = reply.send(Box::pin(self.serve(founders)).await);
-                }
+                Some(request) = requests.recv() => match *request {
+                    Request::Start { founders, reply } => {
+                        _ = reply.send(Box::pin(self.serve(founders)).await);
+                    }
+                    Request::Discard { reply } => _ = reply.send(Box::pin(self.discard()).await),
+                },
                 () = self.state.ended() => match self.state {
                     State::Running { .. } => Box::pin(self.stop()).await,
                     _ => Box::pin(self.resume()).await,
@@ -198,6 +220,32 @@ impl<M: Snapshots> Keeper<M> {
             self.delete().await?;
         }
         self.start(founders).await
+    }
+
+    /// Deletes the replica, unless it has joined its group or may be about to.
+    async fn discard(&mut self) -> Result<(), StartError> {
+        let group = self.group;
+        if let State::Running { node, .. } = &self.state {
+            let status = node.status().await;
+            // Only a leader's invitation connects an empty replica that is creating no group.
+            let is_invited = status.peers.iter().any(|peer| peer.connected);
+            let is_founder = node.options().peers.is_some();
+            if status.standing() != NodeStanding::Fresh || is_invited || is_founder {
+                return Err(HostError::Member { group }.into());
+            }
+            self.stop().await;
+            // An invitation may have arrived meanwhile. The replica must then run again.
+            if self.stored().is_some() {
+                self.enter(State::Waiting { until: Instant::now() });
+            }
+        }
+        match self.all.host.delete_if(group, |standing| standing == Standing::Fresh).await {
+            Ok(()) | Err(HostError::UnknownGroup { .. }) => {
+                self.enter(State::Stopped);
+                Ok(())
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Restarts or deletes the stored replica.
@@ -275,7 +323,9 @@ impl<M: Snapshots> Keeper<M> {
                 self.enter(State::Waiting { until: Instant::now() });
             }
             Ok(()) => _ = lock(&self.all.host.0.register).failures.remove(&self.group),
-            Err(error @ NodeError::Fatal(ReplicaError::Differs { .. })) => self.stay_stopped(&error),
+            Err(error @ NodeError::Fatal(ReplicaError::Differs { .. })) => {
+                self.stay_stopped(&error)
+            }
             Err(error @ NodeError::Fatal(ReplicaError::Machine { index, .. })) => {
                 self.retry_later(&error, index);
             }

@@ -298,6 +298,8 @@ fn any_request() -> BoxedStrategy<Request> {
         Just(Ask::Forward(Box::new(Ask::Time))),
         Just(Ask::HostStatus),
         any::<u64>().prop_map(|group| Ask::StartReplica { group }),
+        any::<bool>().prop_map(Ask::SetDrained),
+        any::<u64>().prop_map(|group| Ask::DiscardReplica { group }),
         "[a-z]{0,9}".prop_map(|name| Ask::Demote { name }),
         any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),
         any::<Vec<u8>>().prop_map(|change| Ask::Hold(change.into())),
