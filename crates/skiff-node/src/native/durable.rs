@@ -29,7 +29,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use skiff::{Checkpoint, Index, Interrupt, MachineError, SpaceWait};
+use skiff::{Checkpoint, Index, Interrupt, MachineError, SpaceWait, disk::portable};
 use tracing::warn;
 
 /// The prefix makes the library quarantine the file together with the log.
@@ -141,15 +141,10 @@ impl CheckpointFile {
         let temporary = self.directory.join(TEMPORARY_NAME);
         let mut file = File::create(&temporary)?;
         file.write_all(bytes)?;
-        file.sync_all()?;
+        portable::sync_all(&file)?;
         drop(file);
-        fs::rename(temporary, self.directory.join(NAME))?;
-        // Windows cannot open a directory in this way. An older checkpoint is safe too, because the
-        // node restores a snapshot if the log does not reach back to it.
-        if cfg!(unix) {
-            File::open(&self.directory)?.sync_all()?;
-        }
-        Ok(())
+        portable::rename(temporary, self.directory.join(NAME))?;
+        portable::sync_directory(&self.directory)
     }
 }
 
