@@ -169,7 +169,7 @@ mod tests {
         "command_replayed",
     ];
 
-    /// The names of the functions, constants and types in a piece of source code.
+    /// The names of the functions, constants and types in some source code.
     fn items(source: &str) -> Vec<&str> {
         let mut names = Vec::new();
         for line in source.lines().map(str::trim_start) {

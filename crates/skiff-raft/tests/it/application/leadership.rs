@@ -107,8 +107,8 @@ async fn a_removed_leader_ends_its_task() {
     runs.only(1).await;
     leader.leave().await.unwrap();
     eventually("the end", async || runs.all()[0].has_ended && leader.role() == Role::Idle).await;
+    assert!(matches!(task.await.unwrap(), Err(NodeError::Removed)));
     leader.stop().await.unwrap();
-    assert!(matches!(task.await.unwrap(), Err(NodeError::Stopped)));
 }
 
 #[tokio::test(start_paused = true)]
