@@ -3,6 +3,7 @@
 //! Every step is repeated until it succeeds, through restarts and partitions. The manual promises
 //! that repeating is safe. A procedure that never ends fails the run.
 
+mod drains;
 mod instances;
 mod members;
 mod repairs;
@@ -122,7 +123,11 @@ impl Operator {
         let procedures = &self.world.procedures;
         if matches!(
             procedure,
-            Procedure::Wipe | Procedure::Corrupt { .. } | Procedure::Diverge | Procedure::Recover
+            Procedure::Wipe
+                | Procedure::Corrupt { .. }
+                | Procedure::Diverge
+                | Procedure::Recover
+                | Procedure::Drain
         ) {
             let _exclusive = procedures.write().await;
             return self.perform(procedure).await;
@@ -136,6 +141,7 @@ impl Operator {
         note!("group {}: {procedure:?} begins", self.group.id);
         match procedure {
             Procedure::Move => self.move_replica().await,
+            Procedure::Drain => Box::pin(self.drain()).await,
             Procedure::AddAndRemove => self.add_and_remove().await,
             Procedure::DemoteAndPromote => self.demote_and_promote().await,
             Procedure::Recreate => self.recreate().await,

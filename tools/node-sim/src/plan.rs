@@ -7,6 +7,7 @@ mod generate;
 mod settings;
 mod slow;
 mod steps;
+mod supervision;
 
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +101,18 @@ impl Plan {
             ensure!(has_all_distances, "`distances_ms` needs one value for each server");
             let has_valid_rate = (1..=100_000).contains(&slowness.megabits_per_second);
             ensure!(has_valid_rate, "`megabits_per_second` must be 1 to 100,000");
+        }
+        if self.settings.is_supervised {
+            let is_supported = self.topology == Topology::Hosts && supervision::permits(self.trial);
+            ensure!(is_supported, "`is_supervised` needs hosts, and a trial that starts no group");
+        }
+        for step in &self.steps {
+            let has_its_hosts = match step.action {
+                Action::Procedure(Procedure::Drain) => self.settings.is_supervised,
+                Action::Host(_, HostCall::Scratch) => !self.settings.is_supervised,
+                _ => true,
+            };
+            ensure!(has_its_hosts, "the step at {} ms contradicts `is_supervised`", step.at_ms);
         }
         if let Some(trial) = self.trial {
             ensure!(

@@ -1,14 +1,16 @@
 //! The program of a server, written as the manual tells an application to be.
 //!
 //! It starts a host if the plan has hosts, and runs each replica that the operator has placed on
-//! its server. `replica` restarts a node that stops. The service manager restarts the program.
+//! its server. `replica` restarts a node that stops, unless the plan leaves that to the host's
+//! supervisor, as in `supervision`. The service manager restarts the program.
 
 mod replica;
+mod supervision;
 
 use std::{
     collections::BTreeMap,
     fs::File,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -23,6 +25,7 @@ use tokio::{
 };
 
 pub(crate) use self::replica::Replica;
+use self::supervision::AnySupervisor;
 use crate::{
     engine::with_node,
     plan::{GroupId, Restart, Topology},
@@ -36,6 +39,7 @@ pub(crate) struct ServerProgram {
     pub(crate) world: &'static World,
     pub(crate) server: &'static Server,
     pub(crate) host: Option<Host>,
+    supervisor: OnceLock<AnySupervisor>,
     /// The groups that have a supervising task.
     supervised: Mutex<BTreeMap<GroupId, Arc<Supervised>>>,
     /// The operator has changed the placement.
@@ -113,10 +117,14 @@ async fn serve(world: &'static World, server: &'static Server) -> bool {
         world,
         server,
         host,
+        supervisor: OnceLock::new(),
         supervised: Mutex::default(),
         placement_changed: Notify::new(),
         exit: watch::Sender::new(None),
     });
+    if world.plan.settings.is_supervised {
+        supervision::begin(&program);
+    }
     server.program.publish(Some(&program));
     let mut exit = program.exit.subscribe();
     while exit.borrow_and_update().is_none() {
@@ -167,7 +175,10 @@ impl ServerProgram {
                 lock(&self.supervised).insert(group.id, Arc::clone(&supervised));
                 let program = Arc::clone(self);
                 tokio::spawn(async move {
-                    replica::supervise(&program, group, &supervised).await;
+                    match program.supervisor.get() {
+                        Some(it) => supervision::follow(&program, it, group, &supervised).await,
+                        None => replica::supervise(&program, group, &supervised).await,
+                    }
                     lock(&program.supervised).remove(&group.id);
                     // The group may have been placed here again meanwhile.
                     program.placement_changed.notify_one();
@@ -178,6 +189,10 @@ impl ServerProgram {
 
     /// The group's running node.
     pub(crate) fn replica(&self, group: GroupId) -> Option<Replica> {
+        if let Some(supervisor) = self.supervisor.get() {
+            let instance = self.world.groups[&group].instance();
+            return Some(Replica { node: supervisor.get(group)?, instance });
+        }
         let supervised = lock(&self.supervised).get(&group).cloned()?;
         lock(&supervised.replica).clone()
     }
@@ -200,6 +215,10 @@ impl ServerProgram {
         self.restart(group, Restart::StopNode);
         while lock(&self.supervised).contains_key(&group) {
             sleep(Duration::from_millis(50)).await;
+        }
+        // A supervisor also runs the stored replicas that are no longer placed.
+        if let Some(replica) = self.supervisor.get().and_then(|_| self.replica(group)) {
+            with_node!(&replica.node, node => drop(node.stop().await));
         }
     }
 

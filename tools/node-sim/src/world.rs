@@ -65,6 +65,8 @@ pub(crate) struct ServerState {
     pub(crate) may_lack_identity: bool,
     /// The host starts with `rejoin`, as the manual advises for a journal that does not open.
     pub(crate) rejoins: bool,
+    /// A drain has begun here, so the host may be marked as drained.
+    pub(crate) was_drained: bool,
     /// The time at which the last fault of this server ends.
     pub(crate) faults_until: Duration,
 }
@@ -121,6 +123,12 @@ impl World {
             numbers: AtomicU32::new(1),
             plan,
         }))
+    }
+
+    /// Whether every volume has always had far more free space than a node needs.
+    pub(crate) fn has_ample_space(&self) -> bool {
+        // After a flood, a node reserves space for the next checkpoint of its state machine.
+        !self.plan.has_flood() && !self.servers.iter().any(|it| it.machine.was_half_full())
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {

@@ -12,7 +12,6 @@ use std::{
 const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
 const DEPRECATED: &str = "a deprecated name of a method that is used";
-const SUPERVISED: &str = "plans start and move each group; `groups/moves.rs` tests supervision";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
 const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
@@ -24,20 +23,15 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::startup_delay", "internal; only the program sets it, and its tests cover it"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
-    ("Client::drain_host", SUPERVISED),
+    ("Client::drain_host_to", "internal; `drain_host` calls it"),
     ("Client::over", DEPRECATED),
-    ("Client::replace_host", SUPERVISED),
-    ("Client::start_replica", SUPERVISED),
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
-    ("Host::supervise", SUPERVISED),
-    ("HostBuilder::accept_replicas", SUPERVISED),
     ("HostBuilder::tls", TLS),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
     ("Node::probe", DEPRECATED),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
     ("Node::state", DEPRECATED),
-    ("Node::while_leader_graceful", "no simulator runs its permit; `graceful_tasks.rs` tests it"),
 ];
 
 fn sources(directory: &Path) -> Vec<String> {

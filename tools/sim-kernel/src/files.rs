@@ -60,11 +60,18 @@ pub(crate) struct Volume {
     pub(crate) used: usize,
     /// The space that an imaginary other program has taken.
     pub(crate) filled: usize,
+    /// Whether more than half of the volume has ever been taken.
+    pub(crate) was_half_full: bool,
 }
 
 impl Volume {
     pub(crate) const fn free(&self) -> usize {
         self.capacity.saturating_sub(self.used + self.filled)
+    }
+
+    /// Call this after each change that takes space.
+    pub(crate) const fn note_use(&mut self) {
+        self.was_half_full |= self.free() < self.capacity / 2;
     }
 }
 
@@ -83,7 +90,7 @@ pub(crate) struct FileSystem {
 
 impl FileSystem {
     pub(crate) fn new() -> Self {
-        let volume = Volume { capacity: DEFAULT_PAGES, used: 0, filled: 0 };
+        let volume = Volume { capacity: DEFAULT_PAGES, used: 0, filled: 0, was_half_full: false };
         let mut files = Self {
             inodes: Vec::new(),
             names: Names::default(),
@@ -106,10 +113,11 @@ impl FileSystem {
     /// Changes an inode, and accounts for the space that it takes or frees.
     pub(crate) fn update<T>(&mut self, id: InodeId, change: impl FnOnce(&mut Inode) -> T) -> T {
         let inode = &mut self.inodes[id.0];
-        let used = &mut self.volumes[inode.volume.0].used;
-        *used -= inode.pages();
+        let volume = &mut self.volumes[inode.volume.0];
+        volume.used -= inode.pages();
         let result = change(inode);
-        *used += inode.pages();
+        volume.used += inode.pages();
+        volume.note_use();
         result
     }
 

@@ -157,7 +157,10 @@ impl Machine {
 
     /// Lets another program take all but `left` bytes of the volume's free space.
     pub fn fill(self, left: usize) {
-        self.with_volume(|volume| volume.filled += volume.free().saturating_sub(left / PAGE));
+        self.with_volume(|volume| {
+            volume.filled += volume.free().saturating_sub(left / PAGE);
+            volume.note_use();
+        });
     }
 
     /// Returns the space that [`fill`](Self::fill) has taken.
@@ -169,6 +172,12 @@ impl Machine {
     #[must_use]
     pub fn used_bytes(self) -> usize {
         self.with_volume(|volume| volume.used * PAGE)
+    }
+
+    /// Whether files and [`fill`](Self::fill) have ever taken more than half of the volume.
+    #[must_use]
+    pub fn was_half_full(self) -> bool {
+        self.with_volume(|volume| volume.was_half_full)
     }
 
     /// The part of [`used_bytes`](Self::used_bytes) that belongs to deleted files.

@@ -15,7 +15,7 @@ use skiff_sim_kernel::now;
 use tokio::time::sleep;
 
 use super::{
-    Operator, hold,
+    Operator, drains, hold,
     members::{Change, request},
     on_server, persist, release, remove_data_dir,
 };
@@ -44,7 +44,13 @@ pub(crate) async fn readmit(world: &'static World, group: &'static Group, server
     };
     let began = now();
     let attempt = || async {
-        let status = on_server(server, status).await?;
+        let status = on_server(server, status).await;
+        // A supervisor starts only stored replicas.
+        let may_be_gone = world.plan.settings.is_supervised && lock(&server.state).has_lost_files;
+        if status.is_err() && may_be_gone {
+            drains::start_replica(world, group.id, server).await?;
+        }
+        let status = status?;
         if status.is_ready() && status.voter {
             return Ok(());
         }
@@ -90,10 +96,13 @@ impl Operator {
         hold(victim).await;
         remove_data_dir(victim);
         release(victim);
+        if self.world.plan.settings.is_supervised {
+            drains::replace_wiped_host(self.world, victim).await;
+        }
         self.readmit_all(victim).await;
     }
 
-    /// The victim must stop. Its program then starts it with `rejoin`.
+    /// The victim must stop. Its program then starts it with `rejoin`, or deletes a supervised one.
     pub(super) async fn diverge(&self) {
         let Self { world, group, .. } = *self;
         if world.plan.engine != Engine::Memory || group.placement(world.plan.victim).is_none() {

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use super::{
     Action, ClientCall, Corrupted, DiskOperation, Ending, Engine, Fault, Hardware, HostCall,
     NodeCall, Partition, Plan, Procedure, Restart, Settings, Step, Topology, Who, settings::pick,
-    slow,
+    slow, supervision,
 };
 
 const MIB: usize = 1 << 20;
@@ -43,6 +43,7 @@ pub(crate) fn generate(seed: u64) -> Plan {
     crate::etcd::adapt(&mut generator.plan, &mut generator.rng);
     generator.plan.steps.sort_by_key(|step| step.at_ms);
     generator.plan.trial = crate::trials::choose(&generator.plan);
+    supervision::adapt(&mut generator.plan);
     generator.plan
 }
 

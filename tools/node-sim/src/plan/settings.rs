@@ -84,6 +84,10 @@ pub(crate) struct Settings {
     /// One server creates each group, and the operator invites the others.
     pub(crate) bootstraps_alone: bool,
     pub(crate) runs_leader_tasks: bool,
+    /// Those tasks use `while_leader_graceful`.
+    pub(crate) has_graceful_tasks: bool,
+    /// The hosts use `Host::supervise`, instead of the program's own restarts.
+    pub(crate) is_supervised: bool,
     /// The program exits if a node fails, instead of starting the node again.
     pub(crate) exits_on_error: bool,
     /// A standalone node gets a `DiskPersistence` with such segments, instead of a `data_dir`.
@@ -133,6 +137,8 @@ impl Settings {
             uses_names: rng.u32(..4) == 0,
             bootstraps_alone: rng.u32(..4) == 0,
             runs_leader_tasks: rng.u32(..3) == 0,
+            has_graceful_tasks: false,
+            is_supervised: false,
             exits_on_error: rng.bool(),
             segment_bytes: rarely(rng, 2, &[64 << 10, 1 << 20]).filter(|_| has_own_segments),
             isolated: rarely(rng, 3, &[false]).filter(|_| is_standalone),
@@ -245,6 +251,7 @@ impl Settings {
 
     pub(crate) fn configure_host(&self, builder: HostBuilder) -> HostBuilder {
         let mut builder = builder.group_metrics(self.group_metrics).max_groups(1_024);
+        builder = builder.accept_replicas(self.is_supervised);
         builder = set(builder, self.host_threads, HostBuilder::threads);
         builder = set(builder, self.host_log_bytes, HostBuilder::max_log_bytes);
         set(builder, self.max_queue_bytes, HostBuilder::max_queue_bytes)

@@ -209,6 +209,8 @@ pub(crate) enum Corrupted {
 pub(crate) enum Procedure {
     /// Moves a replica to a spare server.
     Move,
+    /// Drains a supervised host that runs the group, which moves all its replicas.
+    Drain,
     /// Adds a replica on a spare server, and removes another.
     AddAndRemove,
     DemoteAndPromote,

@@ -5,11 +5,12 @@ use std::{
     future::pending,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use skiff::{
-    Builder, HostError, Node, NodeError, ReplicaStartError, Role, Snapshots, StartError,
-    disk::DiskPersistence, storage::StoreError,
+    Builder, EndSignal, HostError, Leadership, Node, NodeError, ReplicaStartError, Role, Snapshots,
+    StartError, Status, disk::DiskPersistence, storage::StoreError,
 };
 use skiff_redb::RedbKv;
 use tokio::time::sleep;
@@ -19,8 +20,11 @@ use crate::{
     engine::{AnyNode, Ledger, REDB_FILE, with_node},
     operator::make_room_for_copy,
     plan::{Engine, GroupId, Restart},
-    world::{CLUSTER, DATA_DIR, Group, Instance, PORT, Placement, Server, Start, lock},
+    world::{CLUSTER, DATA_DIR, Group, Instance, PORT, Placement, Server, Start, World, lock},
 };
+
+/// How long a graceful leader task continues after it was asked to end.
+const LAST_JOB: Duration = Duration::from_millis(100);
 
 /// A running node, and the instance that it was started for.
 #[derive(Clone)]
@@ -72,10 +76,7 @@ pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised
         }
         if let Err(error) = with_node!(&replica.node, node => stop(program, node).await) {
             note!("group {} has stopped: {error}", group.id);
-            // A new node that cannot store its first state has failed to start.
-            let has_joined = lock(&replica.instance.has_joined).contains(&program.server.index);
-            let is_start_or_stop = !has_joined || how.is_some() || program.is_exiting();
-            check_stop_error(program.server, &error, is_start_or_stop);
+            check_stop(program, &replica, &error, how.is_some());
             failures += 1;
             exit_if_failing(program, group.id, failures);
             drop(replica);
@@ -91,7 +92,10 @@ fn exit_if_failing(program: &ServerProgram, group: GroupId, failures: u32) {
     }
 }
 
-async fn stop<M: Snapshots>(program: &ServerProgram, node: &Node<M>) -> Result<(), NodeError> {
+pub(super) async fn stop<M: Snapshots>(
+    program: &ServerProgram,
+    node: &Node<M>,
+) -> Result<(), NodeError> {
     program.sometimes_cancelled(node.stop()).await;
     loop {
         match node.stop().await {
@@ -196,7 +200,11 @@ impl Launch<'_> {
 }
 
 /// Applies the manual's remedy. Returns `false` if the error is no failure of the replica.
-fn handle_start_error(program: &ServerProgram, group: GroupId, error: &StartError) -> bool {
+pub(super) fn handle_start_error(
+    program: &ServerProgram,
+    group: GroupId,
+    error: &StartError,
+) -> bool {
     let is_expected = matches!(
         error,
         // The operator deletes a removed replica, and the program is stopping its host.
@@ -236,33 +244,48 @@ pub(super) fn check_start_error(server: &Server, error: &StartError) {
     require!(is_excused, NoStop, "{} does not start on a sound disk: {error}", server.name);
 }
 
-fn check_stop_error(server: &Server, error: &NodeError, is_start_or_stop: bool) {
+pub(super) fn check_stop(
+    program: &ServerProgram,
+    replica: &Replica,
+    error: &NodeError,
+    may_be_requested: bool,
+) {
+    let server = program.server;
+    // A new node that cannot store its first state has failed to start.
+    let has_joined = lock(&replica.instance.has_joined).contains(&server.index);
+    let is_start_or_stop = !has_joined || may_be_requested || program.is_exiting();
     let is_excused = is_excused(server, error.is_damage(), is_start_or_stop);
     require!(is_excused, NoStop, "{} has stopped on a sound disk: {error}", server.name);
 }
 
 /// Only a lost file may make a node report corruption, and only that or an I/O error may stop it.
 /// A shortage may fail a start, or the last checkpoint of a stop that the program has requested.
-fn is_excused(server: &Server, reports_corruption: bool, is_start_or_stop: bool) -> bool {
+pub(super) fn is_excused(
+    server: &Server,
+    reports_corruption: bool,
+    is_start_or_stop: bool,
+) -> bool {
     let state = lock(&server.state);
     let may_fail = state.has_had_errors || (state.has_had_shortage && is_start_or_stop);
     state.has_lost_files || (may_fail && !reports_corruption)
 }
 
 /// Runs the application's tasks until the node stops.
-async fn observe(program: &ServerProgram, group: &Group, replica: &Replica) {
+pub(super) async fn observe(program: &ServerProgram, group: &Group, replica: &Replica) {
     let server = program.server.index;
     let instance = &replica.instance;
     let runs_leader_tasks = program.world.plan.settings.runs_leader_tasks;
+    let is_graceful = program.world.plan.settings.has_graceful_tasks;
     with_node!(&replica.node, node => tokio::select! {
-        () = follow_status(node, group, instance, server) => {}
-        () = run_leader_task(node, instance, server), if runs_leader_tasks => {}
+        () = follow_status(node, program.world, group, instance, server) => {}
+        () = run_leader_task(node, instance, server, is_graceful), if runs_leader_tasks => {}
         _ = node.stopped() => {}
     });
 }
 
 async fn follow_status<M: Snapshots>(
     node: &Node<M>,
+    world: &World,
     group: &Group,
     instance: &Instance,
     server: usize,
@@ -278,10 +301,32 @@ async fn follow_status<M: Snapshots>(
         if let Some(found) = &status.divergence {
             instance.record_divergence(server, found);
         }
+        check_space_reports(world, &status);
     }
 }
 
-async fn run_leader_task<M: Snapshots>(node: &Node<M>, instance: &Instance, server: usize) {
+/// While all volumes have space, no node reports a full disk or limits a hold as if it had one.
+fn check_space_reports(world: &World, status: &Status) {
+    let name = &status.id;
+    if status.disk_full || status.conditions.iter().any(|it| it.code == "disk-full") {
+        let reason = &status.writes_refused;
+        require!(!world.has_ample_space(), Space, "{name} reports a full disk: {reason:?}");
+    }
+    // A hold may take half of the free space, and a full disk protects at most a twentieth of it.
+    let limit_min = world.plan.hardware.volume_bytes as u64 / 16;
+    let has_default_limit = world.plan.settings.max_feed_hold_bytes.is_none();
+    let lowest = status.feed_holds.iter().map(|hold| hold.limit_bytes).min();
+    if let Some(limit) = lowest.filter(|limit| has_default_limit && *limit < limit_min) {
+        require!(!world.has_ample_space(), Holds, "{name} drops a hold at {limit} bytes");
+    }
+}
+
+async fn run_leader_task<M: Snapshots>(
+    node: &Node<M>,
+    instance: &Instance,
+    server: usize,
+    is_graceful: bool,
+) {
     struct Running<'a> {
         instance: &'a Instance,
         server: usize,
@@ -294,15 +339,25 @@ async fn run_leader_task<M: Snapshots>(node: &Node<M>, instance: &Instance, serv
 
     // A killed process has left its entry behind.
     lock(&instance.leader_tasks).remove(&server);
-    let _stopped_or_removed = node
-        .while_leader(|leadership| async move {
-            let applied = node.applied().0;
-            lock(&instance.log).record_leader_task(server, leadership.token, applied);
-            lock(&instance.leader_tasks).insert(server);
-            let _running = Running { instance, server };
-            pending::<()>().await;
-        })
-        .await;
+    let begin = |leadership: Leadership| {
+        let applied = node.applied().0;
+        lock(&instance.log).record_leader_task(server, leadership.token, applied);
+        lock(&instance.leader_tasks).insert(server);
+        Running { instance, server }
+    };
+    let endless = |leadership| async move {
+        let _running = begin(leadership);
+        pending::<()>().await;
+    };
+    let graceful = |leadership, end: EndSignal| async move {
+        let _running = begin(leadership);
+        end.requested().await;
+        sleep(LAST_JOB).await;
+    };
+    let _stopped_or_removed = match is_graceful {
+        true => node.while_leader_graceful(graceful).await,
+        false => node.while_leader(endless).await,
+    };
     // The other tasks continue on a removed node.
     pending::<()>().await;
 }

@@ -1,9 +1,9 @@
 //! Steps a running node's replica, and executes its storage and state machine jobs.
 
 use skiff_replica::{
-    Input, Job, Replica,
+    Input, Job, Notice, Replica,
     core::{Entry, LoadError, LoadId, Write},
-    storage::{DiskSpace, LogReader},
+    storage::{DiskSpace, LogReader, StoreCause},
 };
 
 use super::{
@@ -170,6 +170,10 @@ impl Node {
         if let (Job::Write(write), Input::Persisted { .. }) = (&job, &result) {
             let bytes: usize = write.entries.iter().map(Entry::size).sum();
             self.count_write(cx, bytes as u64);
+        }
+        if is_full {
+            // The simulated disk refuses writes only for a lack of space.
+            self.notify(cx, Notice::WriteFailureCause(StoreCause::NoSpace));
         }
         self.step(cx, result);
         if is_full && cx.plan.knobs.reserve_bytes.is_some() {
