@@ -72,7 +72,8 @@ fn parse(text: &str) -> File {
         let is_use =
             line.starts_with("use ") || (line.starts_with("pub") && line.contains(" use "));
         if !is_use && declaration.is_empty() {
-            let words = line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+            // An exported macro's `$crate` paths are resolved in its caller, so they stay whole words.
+            let words = line.split(|c: char| !c.is_alphanumeric() && !"_:$".contains(c));
             file.used.extend(words.filter(|word| !word.is_empty()).map(str::to_owned));
             continue;
         }
