@@ -2,7 +2,8 @@
 
 use std::{fs, process::Command};
 
-use skiff::{Host, Node, disk::inspect::inspect};
+use serde::{Deserialize, Serialize};
+use skiff::{At, Host, Node, StateMachine, disk::inspect::inspect};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 use skiff_test_support::{eventually, finish, free_address, output_text};
@@ -193,5 +194,52 @@ fn one_command_drains_or_replaces_a_host() {
     expect(&format!("hosts replace b {c} --json"), 0, r#""moved":1"#);
     for group in [7, 8] {
         expect(&format!("get key --group {group} --nodes {c} --timeout 20s"), 0, "stored");
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Panicking;
+
+impl StateMachine for Panicking {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: At) {
+        panic!("on purpose");
+    }
+}
+
+#[test]
+fn a_group_that_is_down_on_every_host_is_reported_with_its_error() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let _host = runtime.block_on(async {
+        let host = Host::builder().id("a").listen(&address).data_dir(dir.path());
+        let host = host.start().await.unwrap();
+        let groups = host.supervise(|_, it| it.state_machine(Panicking)).unwrap();
+        let failing = groups.create(3, [&address]).await.unwrap();
+        let stopped = groups.create(4, [&address]).await.unwrap();
+        failing.ready().await.unwrap();
+        failing.command(()).await.unwrap_err();
+        stopped.ready().await.unwrap();
+        stopped.stop().await.unwrap();
+        host
+    });
+    for (line, text) in [
+        ("hosts --group 3", "group 3 has failed on a: the state machine failed at index"),
+        ("hosts --group 3 --json", r#""last_error":"the state machine failed"#),
+        ("hosts --group 4", "members that do not run on a: 4"),
+        ("doctor --group 3", "on purpose"),
+        ("doctor --group 3 --json", r#""code":"replica-failed""#),
+    ] {
+        eventually(line, || {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_skiff"));
+            command.args(line.split(' ')).env("SKIFF_NODES", &address);
+            let output = finish(command);
+            let is_reported =
+                output.status.code() == Some(1) && output_text(&output).contains(text);
+            if is_reported { Ok(()) } else { Err(output) }
+        });
     }
 }

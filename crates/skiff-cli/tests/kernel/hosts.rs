@@ -1,5 +1,6 @@
 //! Hosts of many groups on volumes that fill up or hang.
 
+mod retirement;
 mod rig;
 mod soak;
 

@@ -2,6 +2,7 @@
 
 mod clients;
 mod corruption;
+mod drains;
 mod health;
 mod moves;
 #[cfg(unix)]

@@ -14,12 +14,12 @@ use skiff::{At, Client, Host, MoveError, StateMachine, Supervisor};
 use super::{Site, alone, fast, fast_counter};
 use crate::common::{Counter, TIMEOUT, eventually, soon, until};
 
-struct Server {
-    host: Host,
-    groups: Supervisor<Counter>,
+pub(super) struct Server {
+    pub(super) host: Host,
+    pub(super) groups: Supervisor<Counter>,
 }
 
-async fn serve(site: &Site, at: usize) -> Server {
+pub(super) async fn serve(site: &Site, at: usize) -> Server {
     let host = site.builder(at).accept_replicas(true).start().await.unwrap();
     let hosts = site.addresses.clone();
     let groups =
@@ -27,12 +27,12 @@ async fn serve(site: &Site, at: usize) -> Server {
     Server { groups: groups.unwrap(), host }
 }
 
-async fn serve_all(site: &Site) -> Vec<Server> {
+pub(super) async fn serve_all(site: &Site) -> Vec<Server> {
     join_all((0..4).map(|at| serve(site, at))).await
 }
 
 /// Creates the groups from 1 to `count` on these hosts.
-async fn create(servers: &[Server], count: u64) {
+pub(super) async fn create(servers: &[Server], count: u64) {
     let mut nodes = Vec::new();
     for server in servers {
         for group in 1..=count {
@@ -45,11 +45,11 @@ async fn create(servers: &[Server], count: u64) {
     }
 }
 
-fn connect(addresses: &[String]) -> Client<Counter> {
+pub(super) fn connect(addresses: &[String]) -> Client<Counter> {
     Client::new("skiff", addresses).unwrap().with_timeout(TIMEOUT)
 }
 
-async fn await_members(server: &Server, group: u64, expected: &[&str]) {
+pub(super) async fn await_members(server: &Server, group: u64, expected: &[&str]) {
     until(&server.groups.get(group).unwrap(), |status| {
         let members = status.members.iter().map(|it| format!("{} {}", it.name, it.role));
         members.collect::<Vec<_>>() == expected
@@ -57,7 +57,7 @@ async fn await_members(server: &Server, group: u64, expected: &[&str]) {
     .await;
 }
 
-async fn await_empty(server: &Server) {
+pub(super) async fn await_empty(server: &Server) {
     eventually("the deletions", async || server.host.groups().is_empty()).await;
 }
 

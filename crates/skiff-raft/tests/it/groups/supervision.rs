@@ -96,6 +96,8 @@ async fn a_failed_group_restarts_unless_it_is_deleted_or_was_stopped() {
     .await;
     let applied = eventually("a restart", async || groups.get(2)?.command(()).await.ok()).await;
     assert!(applied > 1, "the failed command is applied too");
+    let has_recovered = || host.status().groups.iter().all(|it| it.last_error.is_none());
+    eventually("the end of the error", async || has_recovered()).await;
     assert_eq!(host.groups(), [2, 3]);
     assert!(groups.get(3).is_none());
 }
