@@ -155,7 +155,8 @@ class ProviderBackend {
 
   replayed() {
     this.#refuse('replayed', 'transport');
-    return this.#changed.until(() => this.progress.index >= this.#savedLength, { lifetime: this.lifetime });
+    // As with `listen`, the node then has a leader, and so takes commands.
+    return this.#changed.until(() => this.#term && this.progress.index >= this.#savedLength, { lifetime: this.lifetime });
   }
 
   /** @type {Backend['openFeed']} */
