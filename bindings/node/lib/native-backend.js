@@ -111,15 +111,17 @@ class NativeBackend {
 
   /** @type {Backend['barrier']} */
   barrier(consistency, timeout) {
+    const awaitsIndex = typeof consistency === 'object' && 'atLeast' in consistency && consistency.atLeast > this.progress.index;
     /** @type {Start<void>} */
     const read = (done) =>
       this.#call({ do: 'read', consistency, timeout })((error, applied) => {
         // The log also has entries without a command, which JavaScript does not see.
         if (!error) this.progress.advance(applied);
+        // Such a read needs no leader, so this refusal means that the node is excluded. The event with
+        // the cause follows.
+        if (awaitsIndex && /** @type {any} */ (error)?.code === 'ENOTLEADER') return;
         done(error);
       });
-    const awaitsIndex = typeof consistency === 'object' && 'atLeast' in consistency && consistency.atLeast > this.progress.index;
-    // The addon refuses the other reads of an excluded node, but would let this one time out.
     return awaitsIndex ? this.#whileMember(read) : read;
   }
 
