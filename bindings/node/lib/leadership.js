@@ -1,7 +1,7 @@
 'use strict';
 
 const { failure } = require('./failure');
-const { enterRun, exitRun } = require('./run-context');
+const { currentRuns, enterRun, exitRun } = require('./run-context');
 const { STALL_TIMEOUT, watchRun } = require('./stuck-run');
 const { Notifier, aborted, sharedController } = require('./wait');
 
@@ -104,9 +104,10 @@ const isInterruption = (error, signal) =>
  * @param {Task} task
  * @param {{ token: number }} period
  * @param {AbortSignal | undefined} signal
+ * @param {ReturnType<typeof currentRuns>} outer
  * @returns {Promise<{ result: unknown } | undefined>} Undefined if the run was interrupted.
  */
-const run = async (backend, task, period, signal) => {
+const run = async (backend, task, period, signal, outer) => {
   const { leadership, membership, node } = backend;
   const controller = sharedController();
   const lose = () => controller.abort(failure(`leadership of term ${period.token} is ending`, 'ENOTLEADER'));
@@ -116,7 +117,7 @@ const run = async (backend, task, period, signal) => {
   const unwatch = watchRun(backend, period.token, controller.signal);
   const thisRun = leadership.addRun(period.token, node);
   try {
-    const result = await enterRun(thisRun, () => task({ token: period.token, signal: controller.signal }));
+    const result = await enterRun(thisRun, outer, () => task({ token: period.token, signal: controller.signal }));
     return controller.signal.aborted ? undefined : { result };
   } catch (error) {
     // The steps below abort the signal and take time, but the run has settled.
@@ -152,6 +153,8 @@ const run = async (backend, task, period, signal) => {
 const whileLeader = async (backend, task, signal) => {
   const { leadership } = backend;
   const lifetime = backend.membership.forLoop();
+  // A later stack trace no longer shows the caller.
+  const outer = currentRuns();
   backend.watchLeadership();
   /** @type {Leadership['current']} */
   let previous;
@@ -163,7 +166,7 @@ const whileLeader = async (backend, task, signal) => {
     }
     if (signal?.aborted) throw aborted(signal);
     previous = leadership.current;
-    const completed = previous && !lifetime.ended && (await run(backend, task, previous, signal));
+    const completed = previous && !lifetime.ended && (await run(backend, task, previous, signal, outer));
     if (completed) return completed.result;
   }
 };

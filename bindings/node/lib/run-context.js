@@ -25,7 +25,7 @@ const isStorageCheap = Number.parseInt(process.versions.node, 10) >= 24 || 'bun'
 
 /** @type {AsyncLocalStorage<Run[]> | undefined} A list, because a run can await another `whileLeader`. */
 const storage = isStorageCheap ? new AsyncLocalStorage() : undefined;
-/** @type {Map<Run, string>} The unsettled runs, with the names of their functions. */
+/** @type {Map<Run, { name: string, outer: Run[] }>} The unsettled runs, with the names of their functions. */
 const active = new Map();
 
 /** The names of the functions that have called or await the calling code. */
@@ -43,23 +43,29 @@ const callerNames = () => {
   }
 };
 
+const runsOnStack = () => {
+  const names = callerNames();
+  const found = [...active].filter(([, { name }]) => names.includes(name));
+  return [...new Set(found.flatMap(([run, { outer }]) => [...outer, run]))];
+};
+
 /** The runs that the calling code belongs to. A timer or a socket can outlive its run. */
 const currentRuns = () => {
   if (active.size === 0) return [];
-  if (storage) return (storage.getStore() ?? []).filter((run) => active.has(run));
-  const names = callerNames();
-  return [...active].filter(([, name]) => names.includes(name)).map(([run]) => run);
+  const runs = storage ? (storage.getStore() ?? []) : runsOnStack();
+  return runs.filter((run) => active.has(run));
 };
 
 /**
  * Calls a task in the context of its run.
  * @param {Run} run
+ * @param {Run[]} outer The runs that have called this run's `whileLeader`.
  * @param {() => unknown} task
  */
-const enterRun = (run, task) => {
+const enterRun = (run, outer, task) => {
   const name = `whileLeader run ${randomUUID()}`;
-  active.set(run, name);
-  if (storage) return storage.run([...currentRuns(), run], task);
+  active.set(run, { name, outer });
+  if (storage) return storage.run([...outer, run], task);
   // Without `await`, the function would be missing from the stack once the task has suspended.
   return { [name]: async () => await task() }[name]();
 };
@@ -95,4 +101,4 @@ const exemptDuring = async (member, send) => {
   }
 };
 
-module.exports = { enterRun, exemptDuring, exemptFromStop, exitRun };
+module.exports = { currentRuns, enterRun, exemptDuring, exemptFromStop, exitRun };
