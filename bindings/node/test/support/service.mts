@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import Database from 'libsql';
-import { ApplyFailure, Node } from 'skiff-raft';
+import { ApplyFailure, type Failure, Node } from 'skiff-raft';
 
 interface Settings {
   listen: string;
@@ -74,7 +74,7 @@ process.on('message', async ({ token, name, args }: { token: number; name: strin
   try {
     process.send?.({ token, result: await calls[name](...args) });
   } catch (error) {
-    const { message, code, outcome } = error as Node.Failure;
+    const { message, code, outcome } = error as Failure;
     process.send?.({ token, error: { message, code, outcome } });
   }
 });

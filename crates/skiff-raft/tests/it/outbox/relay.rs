@@ -15,7 +15,8 @@ fn relay_on<T: Encoded + Send + 'static>(
 ) -> (JoinSet<Result<(), FeedError>>, mpsc::UnboundedReceiver<T>) {
     let (sender, items) = mpsc::unbounded_channel();
     let mut relays = JoinSet::new();
-    for node in nodes.iter().cloned() {
+    for node in nodes {
+        let node = node.clone();
         let sender = sender.clone();
         let deliver = move |_, item| {
             sender.send(item).unwrap();
