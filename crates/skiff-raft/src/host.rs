@@ -124,7 +124,8 @@ impl Host {
     /// The numbers of the groups that run or are stored here, in ascending order.
     #[must_use]
     pub fn groups(&self) -> Vec<u64> {
-        self.status().groups.iter().map(|it| it.group).collect()
+        let listed = self.status().groups.into_iter();
+        listed.filter(|it| !it.standing.is_empty()).map(|it| it.group).collect()
     }
 
     /// The status of the host and its groups. Wakes no group.

@@ -104,11 +104,11 @@ pub struct Status {
     /// accepts writes, or is too old to report the kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_refused_cause: Option<String>,
-    /// Why the node cannot read a snapshot that it needs, for example because its state machine is
+    /// Why the node cannot read the state that it needs, for example because its state machine is
     /// too old. Internal; not a stable API.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unreadable_snapshot: Option<String>,
+    pub unreadable_state: Option<String>,
     /// Other instances of the cluster that recently used a member's name or address.
     pub conflicts: Vec<String>,
     /// Why the node should receive no traffic even if it has a leader: its files are gone, or it
@@ -344,12 +344,7 @@ impl Status {
     /// The fields that the replica cannot know, such as the uptime and the write times, keep their
     /// defaults. The driver, which does the node's I/O, fills them in.
     pub(crate) fn of(replica: &replica::Replica) -> Self {
-        let own = replica.status();
-        let unreadable_snapshot = own.waiting_for.iter().find_map(|wait| match wait {
-            replica::Waiting::Snapshot { reason } => Some(reason.clone()),
-            _ => None,
-        });
-        let mut status = Self::from(own);
+        let mut status = Self::from(replica.status());
         let health = replica.health();
         for member in &mut status.members {
             // `members` has formatted this ID as hexadecimal, so parsing it cannot fail.
@@ -395,7 +390,7 @@ impl Status {
             replay_end: health.replay_end.map(|index| index.0),
             stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
             commit_stalled_ms: health.commit_stalled.map(|nanos| nanos / MILLISECOND),
-            unreadable_snapshot,
+            unreadable_state: replica.unreadable_state(),
             writes_refused: health.writes_refused,
             writes_refused_cause: health.refusal_cause.map(|cause| cause.as_str().to_owned()),
             // The first reason that applies. `detached` means that the store's files were deleted,

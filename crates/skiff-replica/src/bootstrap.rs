@@ -40,6 +40,8 @@ pub(crate) struct Bootstrap {
     founders: Option<Membership>,
     /// The cluster's genesis, once this node is a member.
     genesis: Option<Genesis>,
+    /// Why the state machine cannot read the genesis that was last offered.
+    unreadable_genesis: Option<String>,
     /// Set while the node waits to rejoin after losing its data.
     lost: Option<Lost>,
 }
@@ -59,6 +61,7 @@ impl Bootstrap {
             started_at: local.now,
             founders,
             genesis: None,
+            unreadable_genesis: None,
             lost: None,
         }
     }

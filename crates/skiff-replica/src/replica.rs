@@ -383,6 +383,18 @@ impl Replica {
         report::status(&self.phase, &self.bootstrap, &self.snapshots, &self.progress, &self.cx)
     }
 
+    /// Why the state machine cannot read the initial state or a snapshot that this node needs.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unreadable_state(&self) -> Option<String> {
+        match self.snapshots.receiver.waits_for_upgrade(self.raft()) {
+            Some(crate::status::Waiting::Snapshot { reason }) => Some(reason),
+            _ if self.raft().is_none() => self.bootstrap.unreadable_genesis().map(str::to_owned),
+            _ => None,
+        }
+    }
+
     /// Conditions that restrict what the node serves.
     #[must_use]
     pub fn health(&self) -> Health {

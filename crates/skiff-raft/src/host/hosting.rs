@@ -183,10 +183,11 @@ impl Hosting {
             }
         }
         for (group, failure) in &register.failures {
-            if let Some(status) = groups.get_mut(group) {
-                status.ready = false;
-                status.last_error = Some(failure.error.clone());
-            }
+            // A replica with a store of its own is neither stored nor running before its restart.
+            let unlisted = || GroupStatus { group: *group, ..GroupStatus::default() };
+            let status = groups.entry(*group).or_insert_with(unlisted);
+            status.ready = false;
+            status.last_error = Some(failure.error.clone());
         }
         let is_drained = register.is_drained;
         drop(register);

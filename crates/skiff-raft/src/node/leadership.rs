@@ -124,8 +124,9 @@ impl<M: Snapshots> Node<M> {
     ///
     /// The planned changes are a graceful shutdown, a requested transfer, a transfer by priority or
     /// from a last resort, and the leader's removal, demotion or replacement. They wait for at most the
-    /// [stall timeout](crate::Builder::stall_timeout), or 5 s if that is off. A request waits for at
-    /// most half of its own timeout. The run is still dropped as soon as leadership ends.
+    /// [stall timeout](crate::Builder::stall_timeout), or 5 s if that is off. A request other than
+    /// a replacement waits for at most half of its own timeout.
+    /// The run is still dropped as soon as leadership ends.
     ///
     /// The result of a run that was asked to end is discarded. If the change fails or is cancelled,
     /// a new run starts with the same token. A run that itself awaits such a change delays it by

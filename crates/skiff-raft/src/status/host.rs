@@ -18,7 +18,7 @@ pub struct HostStatus {
     pub cluster: String,
     /// The address at which other hosts reach it.
     pub address: String,
-    /// The groups that run or are stored on it, in ascending order.
+    /// The groups that run, are stored or have failed on it, in ascending order.
     pub groups: Vec<GroupStatus>,
     /// The TLS configuration and the open connections.
     pub tls: Option<TlsStatus>,
@@ -56,7 +56,7 @@ pub struct GroupStatus {
     pub asleep: bool,
     /// Whether its [disk is too full](Status::disk_full) for writes.
     pub disk_full: bool,
-    /// Its [membership state](Status::standing).
+    /// Its [membership state](Status::standing); empty for a failed replica outside the journal.
     pub standing: String,
     /// The size of its log on disk.
     pub log_bytes: u64,

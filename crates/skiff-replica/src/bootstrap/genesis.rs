@@ -72,6 +72,10 @@ impl Bootstrap {
         }
     }
 
+    pub(crate) fn unreadable_genesis(&self) -> Option<&str> {
+        self.unreadable_genesis.as_deref()
+    }
+
     /// Returns whether a new node can join with this genesis now. `admitted` is the current
     /// membership, for a node that is not one of the first members. The sender repeats the genesis.
     pub(crate) fn accepts_genesis(
@@ -84,6 +88,8 @@ impl Bootstrap {
         if !admitted.unwrap_or(&genesis.membership).contains(cx.local.id()) {
             return false;
         }
+        self.unreadable_genesis =
+            cx.local.check_format(genesis.machine_version, &genesis.codec).err();
         if let Err(reason) = verify(link, genesis, admitted.is_none(), cx) {
             cx.peers.defer_admission(link, &reason);
             cx.peers.report(&cx.links().address(link), Refusal::Genesis { reason }, &mut cx.local);

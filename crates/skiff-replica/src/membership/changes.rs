@@ -126,13 +126,8 @@ pub(super) fn is_retirement_requested(raft: &Raft, cx: &Context) -> bool {
 pub(super) fn pace_own_replacement(raft: &mut Raft, cx: &mut Context) {
     let mut must_wait = cx.drain.has_tasks();
     if must_wait && raft.is_own_replacement_due() {
-        let requests = cx.requests.find(|stage| match stage {
-            Stage::Changing(ChangeRequest::Member(MemberChange::Replace { name, .. })) => {
-                *name == cx.local.identity.name
-            }
-            _ => false,
-        });
-        must_wait = cx.awaits_leader_tasks(requests.first().copied());
+        // The replacement outlives its request, so that request's timeout does not limit the wait.
+        must_wait = cx.awaits_leader_tasks(None);
     }
     raft.defer_own_replacement(must_wait);
 }
@@ -163,6 +158,10 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
     };
     match resolved {
         Ok(Some(resolved)) => {
+            if let Some(message) = replacement::conflict(&resolved, raft, cx) {
+                return cx
+                    .refuse(token, Refused::Change { why: ChangeRejection::InProgress, message });
+            }
             let Some(step) = replacement::next_step(resolved, raft, cx) else {
                 return retry_in_doubt(token, change.into(), cx);
             };
@@ -443,10 +442,12 @@ fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
 /// Whether a request needs a further change after the one that the core has finished.
 fn has_further_step(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
     let members = raft.membership();
-    if let ChangeRequest::Member(MemberChange::Replace { name, .. }) = change {
+    if let ChangeRequest::Member(change @ MemberChange::Replace { .. }) = change {
+        let Ok(Some(Change::Replace { old, id, .. })) = resolve(change, members, cx.links()) else {
+            return false;
+        };
         // The first step has only added the successor of a learner.
-        let pending = replacement::learner_successors(raft, cx);
-        return pending.values().any(|old| member_named(members, name) == Some(*old));
+        return replacement::learner_successors(raft, cx).get(&id) == Some(&old);
     }
     // During a replacement two members share a name, and a removal by that name is done only once
     // both are gone.

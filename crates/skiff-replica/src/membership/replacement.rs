@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use skiff_core::{Change, Index, Membership, NodeId, Raft};
 use skiff_transport::Fitness;
 
-use crate::{context::Context, settings::FEED_HOLDS, status::Waiting};
+use crate::{context::Context, settings::FEED_HOLDS, status::Waiting, view::View};
 
 /// Tells the core which learners may replace a voter. Every role does, since any voter may lead
 /// next.
@@ -54,18 +54,46 @@ pub(crate) fn has_just_applied(previous: Index, applied: Index, raft: &Raft) -> 
     previous < *index && *index <= applied && members.learners.contains(&raft.id())
 }
 
+/// Why a replacement must not begin while another is pending, if so.
+pub(super) fn conflict(change: &Change, raft: &Raft, cx: &Context) -> Option<String> {
+    let Change::Replace { old, id, .. } = change else { return None };
+    let members = raft.membership();
+    // A repeated request whose old member is gone changes nothing.
+    if old == id || !members.contains(*old) {
+        return None;
+    }
+    let name = |id| View::of(raft).name_of(id);
+    let pending = learner_successors(raft, cx);
+    // One node in the places of two members would leave the cluster a member short.
+    let replaces = members.wishes.get(id).copied().flatten().or_else(|| pending.get(id).copied());
+    if let Some(other) = replaces.filter(|other| other != old) {
+        return Some(format!(
+            "{} is about to replace {}: use another node",
+            name(*id),
+            name(other)
+        ));
+    }
+    // A second successor would leave the first one as a further learner.
+    let (first, _) = pending.into_iter().find(|(new, replaced)| replaced == old && new != id)?;
+    Some(format!(
+        "{} is about to replace {}: remove it to use another node",
+        name(first),
+        name(*old)
+    ))
+}
+
 /// The change that the core should make next for a request. `None` while a learner's successor has
 /// yet to apply the log.
 pub(super) fn next_step(change: Change, raft: &Raft, cx: &mut Context) -> Option<Change> {
     let Change::Replace { old, id, node } = &change else { return Some(change) };
     let members = raft.membership();
-    // A learner that is down serves nothing, so nothing is lost by replacing it at once.
-    let is_running = cx.links().path(*old).is_some();
+    // A node with the old learner's name or address cannot be a member beside it. That learner has
+    // lost its data anyway.
     let is_distinct = members
         .nodes
         .get(old)
         .is_some_and(|other| other.name != node.name && other.address != node.address);
-    if !is_plain_learner(*old, members) || !is_running || !is_distinct {
+    if !is_plain_learner(*old, members) || !is_distinct || old == id {
         return Some(change);
     }
     cx.learner_successors.retain(|_, old| members.contains(*old));

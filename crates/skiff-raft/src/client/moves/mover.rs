@@ -35,6 +35,8 @@ pub(super) struct Mover<'a> {
 struct Choice<'a> {
     /// Kept between attempts, because another choice would leave an empty replica behind.
     target: Option<&'a Target<'a>>,
+    /// The node ID that a leader has last reported as the source's successor.
+    successor: Option<String>,
     /// The targets that cannot take this group, by name, each with the reason.
     rejected: BTreeMap<&'a str, String>,
     /// The error of the last target that was given up for a refusal or for its silence.
@@ -106,20 +108,24 @@ impl<'a> Mover<'a> {
                 return Err(NO_LEADER.into());
             }
             let result = self.attempt(group, &view, &mut choice).await;
+            // A target that stays silent has the whole timeout to return.
+            if let (Err(Setback::TargetDown(error)), Some(target)) = (&result, choice.target)
+                && Instant::now() >= deadline
+            {
+                target.exclude("has stopped responding".to_owned());
+                choice.last_refusal = Some(error.clone());
+            }
+            // Finding a fault can take the whole timeout, so the next target gets its own.
+            if choice.target.is_some_and(|target| choice.obstacle(target).is_some()) {
+                choice.target = None;
+                deadline = Instant::now() + self.timeout;
+            }
             match result {
                 Err(Setback::Final(error)) => return Err(error.into()),
                 _ if Instant::now() < deadline => sleep(PAUSE).await,
                 Ok(()) => return Ok(true),
-                Err(Setback::Transient(error)) => {
+                Err(Setback::Transient(error) | Setback::TargetDown(error)) => {
                     return Err(Failure { error, wait: self.describe_wait(group, &choice).await });
-                }
-                // A target has the whole timeout to return, so the next one needs its own.
-                Err(Setback::TargetDown(error)) => {
-                    if let Some(target) = choice.target.take() {
-                        target.exclude("has stopped responding".to_owned());
-                    }
-                    choice.last_refusal = Some(error);
-                    deadline = Instant::now() + self.timeout;
                 }
             }
         }
@@ -266,13 +272,21 @@ impl<'a> Mover<'a> {
         if choice.target.is_none() && view.members.iter().any(is_unclear) {
             return Err(Setback::Transient(UNFINISHED));
         }
+        if let Some(successor) = view.members.iter().find(|it| self.is_successor(it)) {
+            choice.successor = Some(successor.node.clone());
+        }
         let is_chosen =
             |target: &Target<'_>| choice.target.is_some_and(|it| std::ptr::eq(it, target));
         let is_eligible = |target: &&Target<'_>| {
-            // Using another member as the replacement would leave the group a replica short. Only
-            // the leader that added a learner's successor knows it as such.
+            // Using another member as the replacement would leave the group a replica short.
             let is_other_member = |it: &MemberStatus| {
-                let may_succeed = is_chosen(target) && it.role() != MemberRole::Voter;
+                // Neither an earlier release nor a later leader reports every successor as such.
+                let may_succeed = it.replaces.is_none()
+                    && match it.role() {
+                        MemberRole::Joining => is_chosen(target),
+                        MemberRole::Learner => choice.successor.as_ref() == Some(&it.node),
+                        _ => false,
+                    };
                 it.name == target.name() && !self.is_successor(it) && !may_succeed
             };
             (target.name() == self.source || !view.members.iter().any(is_other_member))
@@ -335,7 +349,9 @@ fn no_target(targets: &[Target<'_>], choice: &Choice<'_>) -> ChangeError {
         reasons.push(format!("`{}` at {} {reason}", target.name(), target.host.address));
     }
     let message = format!(
-        "no host can take the replica ({}); use a working host whose name is not in the group",
+        "no host can take the replica ({}); use a working host whose name is not in the group. \
+         If one is there from an interrupted move of a learner, complete that with `skiff member \
+         replace`",
         reasons.join("; ")
     );
     refusal("ENOTARGET", message).into()

@@ -100,9 +100,9 @@ impl<'a> Target<'a> {
         if let Some(error) = replica.and_then(|replica| replica.last_error.as_ref()) {
             return Some(Fault::OfReplica(format!("cannot run group {group}: {error}")));
         }
-        // An older state machine is a fault only if it cannot read the group's snapshot.
+        // An older state machine is a fault only if it cannot read the group's state.
         let replica = client.group(group).status(&self.host.address).await.ok()?;
-        let reason = replica.unreadable_snapshot?;
+        let reason = replica.unreadable_state?;
         Some(Fault::OfReplica(format!("cannot read the state of group {group}: {reason}")))
     }
 

@@ -242,6 +242,7 @@ impl<M: Snapshots> Keeper<M> {
         match self.all.host.delete_if(group, |standing| standing == Standing::Fresh).await {
             Ok(()) | Err(HostError::UnknownGroup { .. }) => {
                 self.enter(State::Stopped);
+                self.forget_failure();
                 Ok(())
             }
             Err(error) => Err(error.into()),
@@ -253,7 +254,10 @@ impl<M: Snapshots> Keeper<M> {
         self.enter(State::Stopped);
         let result = match self.stored() {
             Some(Standing::Removed) => self.delete().await,
-            None if self.needs_stored => Ok(()),
+            None if self.needs_stored => {
+                self.forget_failure();
+                Ok(())
+            }
             _ => self.start(None).await.map(drop),
         };
         match result {
@@ -322,7 +326,7 @@ impl<M: Snapshots> Keeper<M> {
                 self.needs_stored = true;
                 self.enter(State::Waiting { until: Instant::now() });
             }
-            Ok(()) => _ = lock(&self.all.host.0.register).failures.remove(&self.group),
+            Ok(()) => self.forget_failure(),
             Err(error @ NodeError::Fatal(ReplicaError::Differs { .. })) => {
                 self.stay_stopped(&error)
             }
@@ -350,6 +354,10 @@ impl<M: Snapshots> Keeper<M> {
         // A later failure to start leaves that entry unapplied too.
         failure.index = index.max(failure.index);
         host.budgets.has_changed.store(true, Relaxed);
+    }
+
+    fn forget_failure(&self) {
+        lock(&self.all.host.0.register).failures.remove(&self.group);
     }
 
     fn stay_stopped(&self, error: &dyn Display) {

@@ -21,7 +21,7 @@ use crate::common::{Counter, eventually};
 
 /// A counter that stores the log like any other, but panics at the command 13 after `MS`.
 #[derive(Clone, Serialize, Deserialize)]
-struct Superstitious<const MS: u64>(i64);
+struct Superstitious<const MS: u64>(Counter);
 
 impl<const MS: u64> StateMachine for Superstitious<MS> {
     type Command = i64;
@@ -30,14 +30,15 @@ impl<const MS: u64> StateMachine for Superstitious<MS> {
     fn apply(&mut self, by: i64, _: At) -> i64 {
         std::thread::sleep(Duration::from_millis(MS));
         assert_ne!(by, 13, "on purpose");
-        self.0 += by;
-        self.0
+        self.0.value += by;
+        self.0.value
     }
 }
 
 async fn serve_faulty<const MS: u64>(site: &Site, at: usize) -> Host {
     let host = site.builder(at).accept_replicas(true).start().await.unwrap();
-    host.supervise(|_, it| fast(it).state_machine(Superstitious::<MS>(0))).unwrap();
+    host.supervise(|_, it| fast(it).state_machine(Superstitious::<MS>(Counter::default())))
+        .unwrap();
     host
 }
 
@@ -65,8 +66,9 @@ async fn a_replica_stays_while_its_successor_cannot_apply_the_log() {
     let replica = faulty.status().groups.remove(0);
     assert!(!replica.ready && replica.last_error.is_some(), "{replica:?}");
 
-    // The faulty target would be the first choice for both groups.
+    // The faulty target is still joining group 1, and so is the first choice.
     let _working = serve(&site, 3).await;
+    let client = connect(&site.addresses[..2]);
     let report = client.drain_host("a", &site.addresses, |_| ()).await.unwrap();
     assert!(report.avoided["c"].contains("on purpose"), "{report:?}");
     await_members(&servers[1], 1, &["b voter", "d voter"]).await;
@@ -93,6 +95,34 @@ async fn a_timeout_names_the_target_and_the_entry_that_it_must_apply() {
         if is_open && report.waiting.get(&1).is_some_and(is_named) { Ok(()) } else { Err(result) }
     })
     .await;
+}
+
+#[tokio::test]
+async fn one_node_takes_one_place_and_a_learner_has_one_successor() {
+    let site = Site::new();
+    let servers = join_all([0, 1, 3].map(|at| serve(&site, at))).await;
+    create(&servers[..2], 1).await;
+    let client = connect(&site.addresses[..2]);
+    let group = client.group(1);
+    group.demote("b").await.unwrap();
+    for _ in 0..100 {
+        group.command_once(1).await.unwrap();
+    }
+    let slow = serve_faulty::<1_000>(&site, 2).await;
+    for address in &site.addresses[2..] {
+        client.start_replica(1, address).await.unwrap();
+    }
+    let members = ["a voter", "b learner", "c learner"];
+    tokio::select! {
+        result = group.replace("b", slow.address()) => panic!("{result:?}"),
+        () = await_members(&servers[0], 1, &members) => {}
+    }
+    for (old, address) in [("a", slow.address()), ("b", &site.addresses[3])] {
+        let error = group.replace(old, address).await.unwrap_err();
+        assert_eq!(error.code(), "ECHANGEINPROGRESS", "{error}");
+    }
+    group.replace("b", &site.addresses[1]).await.unwrap();
+    await_members(&servers[0], 1, &members).await;
 }
 
 /// A counter whose state needs a newer program than [`Counter`].
@@ -124,7 +154,8 @@ async fn a_group_leaves_a_target_whose_state_machine_is_too_old() {
     let _old = serve(&site, 1).await;
     let (c, _) = start(2).await;
 
-    let client = connect(&site.addresses[..1]);
+    // With the default timeout, the fault is found only at the first deadline.
+    let client = connect(&site.addresses[..1]).with_timeout(Duration::from_secs(3));
     let report = client.drain_host("a", &site.addresses[..3], |_| ()).await.unwrap();
     assert!(report.avoided["b"].contains("version"), "{report:?}");
     assert_eq!(c.groups(), [1]);
