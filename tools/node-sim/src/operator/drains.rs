@@ -3,12 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use skiff::{ChangeError, MoveError};
 use tokio::time::timeout;
 
 use super::{Operator, on_server, persist};
 use crate::{
     client::{ClientProgram, KvClient},
-    plan::GroupId,
+    plan::{GroupId, Restart},
     server::ServerProgram,
     world::{Group, Server, Start, World, lock},
 };
@@ -23,16 +24,49 @@ struct Move {
     target: &'static Server,
 }
 
+/// The failure of an admin call.
+struct AdminError {
+    message: String,
+    /// A host could not start a replica.
+    is_refused_start: bool,
+}
+
+impl From<ChangeError> for AdminError {
+    fn from(error: ChangeError) -> Self {
+        Self { message: error.to_string(), is_refused_start: error.code() == "ESTART" }
+    }
+}
+
+impl From<MoveError> for AdminError {
+    fn from(error: MoveError) -> Self {
+        let is_refused_start = matches!(&error, MoveError::Incomplete(progress)
+            if progress.failed.values().any(|error| error.code() == "ESTART"));
+        Self { message: error.to_string(), is_refused_start }
+    }
+}
+
 /// Runs an admin call on the console.
 async fn on_console<F>(
     world: &'static World,
     call: impl FnOnce(KvClient) -> F + Send + 'static,
 ) -> Result<(), String>
 where
-    F: Future<Output = Result<(), String>> + Send + 'static,
+    F: Future<Output = Result<(), AdminError>> + Send + 'static,
 {
     let work = |program: Arc<ClientProgram>| call(program.root().with_timeout(MOVE_TIMEOUT));
-    world.console.program.run(work).await.expect("it never ends")
+    let Err(error) = world.console.program.run(work).await.expect("it never ends") else {
+        return Ok(());
+    };
+    // A journal that has failed starts no replica until its host restarts.
+    for server in &world.servers {
+        if error.is_refused_start && lock(&server.state).has_had_errors {
+            let restart = |program: Arc<ServerProgram>| async move {
+                program.restart(1, Restart::StopProcess);
+            };
+            server.program.run(restart).await;
+        }
+    }
+    Err(error.message)
 }
 
 /// Has a host start its replica, which is empty if the host has lost it.
@@ -42,7 +76,7 @@ pub(super) async fn start_replica(
     server: &'static Server,
 ) -> Result<(), String> {
     let call = move |client: KvClient| async move {
-        client.start_replica(group, &server.address).await.map_err(|error| error.to_string())
+        Ok(client.start_replica(group, &server.address).await?)
     };
     on_console(world, call).await
 }
@@ -54,7 +88,7 @@ pub(super) async fn replace_wiped_host(world: &'static World, server: &'static S
     }
     let call = move |client: KvClient| async move {
         let replaced = client.replace_host(&server.name, &server.address, |_| {}).await;
-        replaced.map(drop).map_err(|error| error.to_string())
+        replaced.map(drop).map_err(Into::into)
     };
     persist(&format!("replace the host {}", server.name), || on_console(world, call)).await;
 }
@@ -107,8 +141,10 @@ async fn drain_once(
     }
     let call = move |client: KvClient| async move {
         let drain = client.drain_host(&source.name, world.addresses(), |_| {});
-        let drained = timeout(limit, drain).await.map_err(|_| "it was interrupted")?;
-        drained.map(drop).map_err(|error| error.to_string())
+        let message = "it was interrupted".to_owned();
+        let interrupted = AdminError { message, is_refused_start: false };
+        let drained = timeout(limit, drain).await.map_err(|_| interrupted)?;
+        drained.map(drop).map_err(Into::into)
     };
     on_console(world, call).await
 }
