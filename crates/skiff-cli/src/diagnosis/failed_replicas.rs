@@ -5,14 +5,7 @@ use skiff::Client;
 use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
-use super::{Finding, Survey, remedy::Command};
-
-/// A supervised replica with its last error.
-#[derive(Clone, Debug)]
-pub(crate) struct FailedReplica {
-    host: String,
-    error: String,
-}
+use super::{Finding, Survey, remedy::Command, survey::FailedReplica};
 
 /// Asks the surveyed hosts for the failures of `group`. `hosts` must not be a group's client.
 pub(crate) async fn probe_failures(hosts: &Client<Kv>, group: u64, survey: &mut Survey) {

@@ -44,11 +44,18 @@ pub(crate) struct Survey {
     /// The node IDs of the members that failed a linearizable read. `probe_reads` fills this in.
     pub(crate) failed_reads: Vec<String>,
     /// The group's replicas that have failed. `probe_failures` fills this in.
-    pub(crate) failed_replicas: Vec<super::failed_replicas::FailedReplica>,
+    pub(crate) failed_replicas: Vec<FailedReplica>,
     /// The group that was surveyed, if the nodes run on hosts.
     pub(crate) group: Option<u64>,
     /// The result for each given address, including those that lead to the same node.
     pub(crate) given: Vec<SurveyedNode>,
+}
+
+/// A supervised replica with its last error.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedReplica {
+    pub(super) host: String,
+    pub(super) error: String,
 }
 
 /// A node, or an address at which none responded.

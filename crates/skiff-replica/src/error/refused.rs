@@ -7,7 +7,6 @@ use super::{
     code,
     reason::{ChangeRejection, EntryPosition, Leader, NoSnapshot, transfer_outcome},
 };
-use crate::status::RefusalCause;
 
 /// Why a request failed. Converts into the error type of each operation.
 #[doc(alias = "rejected")]
@@ -113,14 +112,10 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The refusal of a command that cannot be stored.
-    pub(crate) fn by_storage(cause: RefusalCause, reason: String) -> Self {
-        // `ENOSPC` is also the documented code for a deleted directory.
-        if matches!(cause, RefusalCause::NoSpace | RefusalCause::FilesGone) {
-            return Self::Full { reason };
-        }
+    /// The refusal of a command that cannot be stored, although there is space.
+    pub(crate) fn unwritable(message: String) -> Self {
         let code = code::UNWRITABLE.to_owned();
-        Self::Other(Box::new(wire::Refusal { code, message: reason, ..wire::Refusal::default() }))
+        Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))
     }
 
     /// Whether another leader may be able to store the command.

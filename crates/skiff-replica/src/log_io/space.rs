@@ -46,7 +46,7 @@ use skiff_core::Entry;
 use skiff_storage::{DiskSpace, StoreReserve};
 
 use super::space_policy::{self, Budget, MACHINE_AMPLIFICATION, PAGE};
-use crate::{event::Event, status::RefusalCause};
+use crate::{error::Refused, event::Event, status::RefusalCause};
 
 /// A store that grows by segments of at least this size is assumed to write whole pages.
 const SEGMENT_MIN: u64 = 1 << 20;
@@ -88,6 +88,17 @@ pub(crate) struct WriteRefusal {
     pub(crate) cause: RefusalCause,
     /// The message, with its values and its remedy.
     pub(crate) reason: String,
+}
+
+impl From<WriteRefusal> for Refused {
+    fn from(WriteRefusal { cause, reason }: WriteRefusal) -> Self {
+        use RefusalCause::{FilesGone, NoDescriptors, NoSpace, OtherMember, StoreBusy};
+        match cause {
+            // `ENOSPC` is also the documented code for a deleted directory.
+            NoSpace | FilesGone => Self::Full { reason },
+            NoDescriptors | StoreBusy | OtherMember => Self::unwritable(reason),
+        }
+    }
 }
 
 /// Sums over the writes to the log, in which older writes count less.

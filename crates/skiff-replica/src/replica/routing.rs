@@ -520,7 +520,7 @@ impl Replica {
         if !space.is_unwritable() || !self.is_sole_voter() {
             return None;
         }
-        space.refusal(0).map(|refusal| Refused::by_storage(refusal.cause, refusal.reason))
+        space.refusal(0).map(Into::into)
     }
 
     /// Refuses the deferred commands if this node is the sole voter and its store takes no writes.

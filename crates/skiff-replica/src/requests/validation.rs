@@ -203,7 +203,7 @@ pub(crate) fn check_space(
         _ => false,
     };
     let uses_reserve = has_reserve && may_use_reserve;
-    (!uses_reserve).then(|| Refused::by_storage(refusal.cause, refusal.reason))
+    (!uses_reserve).then(|| refusal.into())
 }
 
 /// Whether a leader with a quota has yet to apply the entries of earlier terms, so that its usage

@@ -66,9 +66,9 @@ fn unknown_body_error_reports_the_field_number() {
 #[test]
 fn unknown_request_error_reports_the_field_number() {
     let mut part = BytesMut::from(&pb::Request { id: 7, ..Default::default() }.encode_to_vec()[..]);
-    prost::encoding::uint64::encode(40, &1, &mut part);
+    prost::encoding::uint64::encode(90, &1, &mut part);
     let error = decode(with_body(18, &part)).unwrap_err();
-    assert_eq!(error, WireError::Unknown { what: "request", number: 40 });
+    assert_eq!(error, WireError::Unknown { what: "request", number: 90 });
 }
 
 #[test]
