@@ -149,7 +149,7 @@ test('a checkpoint waits for a database that is unavailable', async (t) => {
 test('commands that the database had not committed at a checkpoint are not skipped', async (t) => {
   const dataDir = directory();
   const db = database();
-  let committed;
+  let committed = null;
   const node = await open(t, dataDir, db, { lastAppliedCommitIndex: () => (committed ?? db).index });
   node.on('warning', () => {});
   await node.command('a');

@@ -181,7 +181,7 @@ impl Host {
     /// If the host has no data directory, its replica runs or may still be a member, or the
     /// directory is in use, is corrupt or has other names. An import that failed or was cancelled
     /// may still take effect, at once or at the host's next start. A retry can then return
-    /// [`HostError::Member`].
+    /// [`HostError::Member`], or [`HostError::Running`] if a supervisor has started the replica.
     pub async fn import(&self, group: u64, dir: impl Into<PathBuf>) -> Result<(), HostError> {
         let reservation = self.0.reserve(group, usize::MAX)?;
         let dir = dir.into();

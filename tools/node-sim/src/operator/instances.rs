@@ -224,6 +224,8 @@ async fn import(program: &ServerProgram, group: u64, directory: PathBuf) -> Resu
     match import.await.ok_or("the import was cancelled")? {
         // The old replica is deleted, so an earlier attempt has imported this one.
         Ok(()) | Err(HostError::Member { .. }) => Ok(()),
+        // A supervisor has also started that replica.
+        Err(HostError::Running { .. }) if program.replica(group).is_some() => Ok(()),
         Err(HostError::Store(error @ StoreError::Full { .. })) => {
             make_room_for_copy(program);
             Err(error.to_string())
