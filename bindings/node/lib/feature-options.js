@@ -135,7 +135,11 @@ const checkVersions = ({ version, requiredVersion }, hasProviders) => {
  * @param {Record<string, unknown>} options
  */
 const checkDurability = ({ lastAppliedCommitIndex, dataDir, apply, emits }) => {
-  if (typeof lastAppliedCommitIndex !== 'function') return;
+  if (lastAppliedCommitIndex === undefined || lastAppliedCommitIndex === null) return;
+  if (typeof lastAppliedCommitIndex !== 'function') {
+    const found = inspect(lastAppliedCommitIndex, { depth: 0 });
+    throw contradiction(`options.lastAppliedCommitIndex is ${found}: pass a function that reads the index from the database`);
+  }
   if (!dataDir || !apply) throw contradiction('options.lastAppliedCommitIndex needs options.dataDir and options.apply');
   if (emits === true) {
     const remedy = 'write the items to a table in the transaction of apply, or follow the commands with a feed';

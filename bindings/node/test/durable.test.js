@@ -216,3 +216,8 @@ test('mistakes name the option', async (t) => {
   await node.command('not stored');
   await eventually(() => warnings().some((warning) => warning.includes('does not return the index of the last command')));
 });
+
+test('the index itself, instead of a function, is refused', () => {
+  const options = { dataDir: directory(), ...database().options, lastAppliedCommitIndex: 0 };
+  assert.throws(() => new Node(options), /options\.lastAppliedCommitIndex is 0: pass a function/);
+});
