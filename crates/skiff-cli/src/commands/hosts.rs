@@ -21,13 +21,17 @@ const REPLICA_REMEDY: &str = "\
 Start these hosts and their replicas. If a host's data is gone, start an empty host and run
 `skiff hosts replace NAME ADDRESS`. `skiff doctor --group N` examines one group.";
 
+const FAILURE_REMEDY: &str = "\
+Fix the cause of each failure. A host restarts a failed replica by itself, unless it has diverged,
+and deletes one that is no longer in its group.";
+
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
 A host is a program that runs many Raft groups with the library's `Host`. Asks each address in
---nodes, and wakes no group. Exit code 1 if a host does not respond, a group lacks a replica, or a
-member's replica has failed or is stopped.
+--nodes, and wakes no group. Exit code 1 if a host does not respond, a group lacks a replica, a
+replica has failed, or a member's replica is stopped.
 For one group, use `skiff status --group N` or `skiff doctor --group N`.
 
 Example:
@@ -119,6 +123,9 @@ fn broken_replicas(hosts: &[HostStatus]) -> Vec<String> {
             )));
         }
     }
+    if hosts.iter().flat_map(|host| &host.groups).any(|it| it.last_error.is_some()) {
+        lines.push(FAILURE_REMEDY.to_owned());
+    }
     lines
 }
 
@@ -127,13 +134,20 @@ fn missing_replicas(hosts: &[HostStatus]) -> Vec<String> {
     let mut missing = BTreeMap::<&str, BTreeSet<u64>>::new();
     let replicas = hosts.iter().flat_map(|host| &host.groups);
     let led: BTreeSet<_> = replicas.clone().filter(|it| it.leading).map(|it| it.group).collect();
+    let mut failed = BTreeSet::new();
+    for host in hosts {
+        let groups = host.groups.iter().filter(|it| it.last_error.is_some());
+        failed.extend(groups.map(|it| (host.id.as_str(), it.group)));
+    }
     for replica in replicas {
         // A replica that is joining has an old membership, and an empty one may be left over from
         // an interrupted move. The leader knows which replicas the group really lacks.
         if !replica.ready && !replica.leading && led.contains(&replica.group) {
             continue;
         }
-        for name in &replica.missing_replicas {
+        // A failed replica has its own report, with another remedy.
+        let has_failed = |name: &String| failed.contains(&(name.as_str(), replica.group));
+        for name in replica.missing_replicas.iter().filter(|name| !has_failed(name)) {
             missing.entry(name).or_default().insert(replica.group);
         }
     }

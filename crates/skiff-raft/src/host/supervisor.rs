@@ -110,9 +110,9 @@ impl<M: Snapshots> Supervisor<M> {
     /// group's [leader tasks](Node::while_leader) and [feeds](Node::feed).
     ///
     /// The function receives the group's number and its node. Its future is spawned on the runtime
-    /// that called [`Host::supervise`], and is dropped once that node has stopped. A restart of the
-    /// replica calls the function again with the new node. A task that ends or panics is not repeated
-    /// before then.
+    /// that called [`Host::supervise`], and is dropped 1 s after that node has stopped.
+    /// [`Host::stop`] does not wait for that. A restart of the replica calls the function again with
+    /// the new node. A task that ends or panics is not repeated before then.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {

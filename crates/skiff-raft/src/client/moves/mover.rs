@@ -301,8 +301,11 @@ impl<'a> Mover<'a> {
             (!is_joining, !is_chosen(target), has_failed, !is_waiting, target.replicas())
         });
         let Some(target) = best else {
-            let error =
-                choice.last_refusal.take().unwrap_or_else(|| no_target(self.targets, choice));
+            let is_source = |it: &&MemberStatus| it.name == self.source;
+            let source = view.members.iter().find(is_source);
+            let moves_learner = source.is_some_and(|it| it.role() == MemberRole::Learner);
+            let refusal = choice.last_refusal.take();
+            let error = refusal.unwrap_or_else(|| no_target(self.targets, choice, moves_learner));
             return Err(Setback::Final(error));
         };
         if !is_chosen(target) {
@@ -342,17 +345,17 @@ fn unsupervised(host: &str) -> ChangeError {
 }
 
 /// Names each target, because a new host may have been given a member's name by mistake.
-fn no_target(targets: &[Target<'_>], choice: &Choice<'_>) -> ChangeError {
+fn no_target(targets: &[Target<'_>], choice: &Choice<'_>, moves_learner: bool) -> ChangeError {
     let mut reasons = Vec::new();
     for target in targets {
-        let reason = choice.obstacle(target).unwrap_or_else(|| "has a member's name".to_owned());
+        let reason =
+            choice.obstacle(target).unwrap_or_else(|| "is in the group, by its name".to_owned());
         reasons.push(format!("`{}` at {} {reason}", target.name(), target.host.address));
     }
-    let message = format!(
-        "no host can take the replica ({}); use a working host whose name is not in the group. \
-         If one is there from an interrupted move of a learner, complete that with `skiff member \
-         replace`",
-        reasons.join("; ")
-    );
+    let mut remedy = "use a working host whose name is not in the group".to_owned();
+    if moves_learner {
+        remedy += ", or complete an interrupted move with `skiff member replace`";
+    }
+    let message = format!("no host can take the replica ({}); {remedy}", reasons.join("; "));
     refusal("ENOTARGET", message).into()
 }

@@ -17,7 +17,8 @@ use crate::{
 /// The groups that move together share a host's status for this long, since it lists all groups.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(1);
 pub(super) const DISK_FULL: &str = "has a full or nearly full volume";
-pub(super) const DRAINED: &str = "was drained, and takes replicas only as a named target";
+pub(super) const DRAINED: &str =
+    "was drained, and takes replicas only if it is named, as with --to";
 
 pub(super) struct Target<'a> {
     pub(super) host: &'a Host,

@@ -15,7 +15,7 @@ use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
     task::{JoinHandle, JoinSet},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::watcher;
@@ -34,6 +34,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// How long a removed replica keeps rejecting requests. Stopping it at once would leave the
 /// commands in flight to it with an unknown outcome.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long the program's tasks outlive their node, so that they can see and report its end.
+const TASK_GRACE: Duration = Duration::from_secs(1);
 
 type Configure<M> = Box<dyn Fn(u64, Builder) -> Builder<M> + Send + Sync>;
 /// Makes the program's task for a started node.
@@ -388,9 +390,12 @@ impl<M: Snapshots> Keeper<M> {
     }
 
     fn cancel_tasks(&self) {
-        if let Some(entry) = lock(&self.all.groups).get_mut(&self.group) {
-            // Dropping the set cancels its tasks.
-            entry.tasks = JoinSet::new();
+        let mut groups = lock(&self.all.groups);
+        if let Some(entry) = groups.get_mut(&self.group).filter(|it| !it.tasks.is_empty()) {
+            let mut tasks = std::mem::take(&mut entry.tasks);
+            // Dropping the set cancels the tasks that remain.
+            let finish = async move { while tasks.join_next().await.is_some() {} };
+            self.all.runtime.spawn(async move { timeout(TASK_GRACE, finish).await });
         }
     }
 
