@@ -68,6 +68,13 @@ struct Request {
     until: Instant,
 }
 
+/// A missing range that a peer claims to have.
+#[derive(Clone, Copy, Debug)]
+struct Offer {
+    peer: NodeId,
+    range: FeedFetch,
+}
+
 /// A peer could not deliver the entry at `index`, for example because its history is lost.
 #[derive(Clone, Copy, Debug)]
 struct Refusal {
@@ -124,7 +131,10 @@ impl FeedCopy {
             }
         }
 
-        let Some(range) = self.next_range(held, member, cx) else {
+        let ranges = self.missing_ranges(held, member);
+        let offers = self.offers(&ranges, member, cx);
+        let Some(range) = offers.first().map(|offer| offer.range).or(ranges.first().copied())
+        else {
             self.unanswered = 0;
             self.doublings = 0;
             self.needed_since.clear();
@@ -132,18 +142,17 @@ impl FeedCopy {
             return;
         };
         self.note_need(range.first, held, now);
-        let sources = self.sources(range.first, member, cx);
         // The next profile of such a member may offer the range. The wait for it is limited, since
         // a full disk can delay a start for ever.
         let awaits_profile =
             self.is_recent_need(range.first, cx) && has_starting_member(member, cx);
         // Either condition ends the wait for the copy, but not the attempts to make it.
         let is_stalled = self.unanswered >= UNANSWERED_MAX;
-        let is_lost = sources.is_empty() && knows_sources(member, cx) && !awaits_profile;
+        let is_lost = offers.is_empty() && knows_sources(member, cx) && !awaits_profile;
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
 
-        if !sources.is_empty() && self.may_request(cx) {
-            let peer = sources[self.timeouts % sources.len()];
+        if !offers.is_empty() && self.may_request(cx) {
+            let Offer { peer, range } = offers[self.timeouts % offers.len()];
             let until = now.after(request_timeout(self.doublings, cx));
             self.request = Some(Request { peer, range, sent_at: now, until });
             cx.peers.send_to(peer, Body::FeedFetch(range), &mut cx.local);
@@ -247,23 +256,33 @@ impl FeedCopy {
         since.is_some_and(|since| cx.local.now.since(*since) < cx.local.timeouts.peer_silence)
     }
 
-    /// The first missing range of the oldest hold that a peer can supply, or else of the oldest.
-    fn next_range(&self, held: &[Index], member: &Member, cx: &Context) -> Option<FeedFetch> {
+    /// The first missing range of each hold, from the oldest hold on.
+    fn missing_ranges(&self, held: &[Index], member: &Member) -> Vec<FeedFetch> {
         let base = member.raft.base().index;
-        let mut oldest = None;
+        let mut ranges = Vec::new();
         for hold in held {
             let first = self.chunks.first_missing(hold.next());
             if first > base {
                 break;
             }
             let last = self.chunks.next_start(first).map_or(base, Index::prev);
-            let range = FeedFetch { first, last };
-            if !self.sources(first, member, cx).is_empty() {
-                return Some(range);
-            }
-            oldest.get_or_insert(range);
+            ranges.push(FeedFetch { first, last });
         }
-        oldest
+        ranges
+    }
+
+    /// The oldest of `ranges` that each peer can supply, in the order of those ranges. A peer that
+    /// has only a later range counts too, because the sources of an older one may never answer.
+    fn offers(&self, ranges: &[FeedFetch], member: &Member, cx: &Context) -> Vec<Offer> {
+        let mut offers: Vec<Offer> = Vec::new();
+        for range in ranges {
+            for peer in self.sources(range.first, member, cx) {
+                if offers.iter().all(|offer| offer.peer != peer) {
+                    offers.push(Offer { peer, range: *range });
+                }
+            }
+        }
+        offers
     }
 
     /// The connected members that claim to have the entry at `index`, and have not refused it.

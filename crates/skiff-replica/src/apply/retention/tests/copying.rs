@@ -29,11 +29,15 @@ struct Node {
 impl Node {
     /// The node has yet to list its chunks, and to apply its last entry.
     fn restarted(holds: &[u64]) -> Self {
+        Self::restarted_with(holds, &[PEER])
+    }
+
+    fn restarted_with(holds: &[u64], learners: &[NodeId]) -> Self {
         let mut cx = context();
         cx.local.policy.feed_hold_bytes = 1000;
         cx.local.policy.copy_held_feed = true;
         let mut membership = Membership::of([NodeId(1)]);
-        membership.learners.insert(PEER);
+        membership.learners.extend(learners);
         membership.wishes.insert(PEER, None);
         membership.level = FEED_HOLDS;
         let base = Position::new(1, BASE.0);
@@ -192,6 +196,26 @@ fn refusals_that_alternate_between_two_holds_do_not_stay_early() {
         node.update();
     }
     assert!(requests < MANY, "{requests}");
+}
+
+#[test]
+fn a_silent_source_of_one_hold_does_not_keep_another_hold_from_its_copy() {
+    let mut node = Node::restarted_with(&[2, 5], &[PEER, NodeId(3)]);
+    let link = connect(&mut node.cx, 3);
+    let mut profile = Profile::default();
+    profile.fitness = Fitness::Fit;
+    profile.feed = Some(FeedProfile { first: Index(6), complete_at: BASE });
+    node.cx.peers.set_profile(link, profile);
+    node.replay();
+    node.finish(FeedResult::Listed(Some(Vec::new())));
+    node.wait(true);
+    let mut requested = Vec::new();
+    for body in sent(&mut node.cx) {
+        if let Body::FeedFetch(range) = body {
+            requested.push(range.first);
+        }
+    }
+    assert_eq!(requested, [Index(3), Index(6)]);
 }
 
 #[test]
