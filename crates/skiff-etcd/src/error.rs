@@ -200,3 +200,19 @@ const fn describe(rejection: Rejection) -> (Code, &'static str) {
 
 /// Also the reason with which a watch from a negative revision is refused.
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
+#[cfg(test)]
+mod tests {
+    use skiff::transport::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_without_descriptors_is_unavailable_and_not_out_of_space() {
+        let message = "too many open files".to_owned();
+        let refusal = Refusal { code: UNWRITABLE.to_owned(), message, ..Refusal::default() };
+        let status = Status::from(Error::from(CommandError::Other(Box::new(refusal))));
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.message().contains("too many open files"), "{status}");
+    }
+}

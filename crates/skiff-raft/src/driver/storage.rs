@@ -425,14 +425,13 @@ impl Storage {
         let newest = self.watched_snapshot;
         let check = move || {
             // A panic in the store must not prevent `Input::Room`, or no further check would start.
-            let present = catch_unwind(AssertUnwindSafe(|| reader.check_present()));
+            let presence = checks::presence(&*reader);
             // The replica answers a missing snapshot by taking a new one. It does the same for a
             // detached store, so the snapshot need not be checked then.
-            let newest = newest.filter(|_| matches!(present, Ok(Ok(()))));
-            // A panic shows neither that the files are gone nor that they are back.
-            if let Ok(present) = present {
+            let newest = newest.filter(|_| presence == Some(Ok(())));
+            if let Some(presence) = presence {
                 // `None` is sent too: it tells the replica that missing files are back.
-                mailbox.notify(Notice::Detached(present.err().map(|error| error.to_string())));
+                mailbox.notify(Notice::Detached(presence.err()));
             }
             if let Some(fault) = checks::log(&*reader) {
                 mailbox.notify(Notice::DataFault(fault));

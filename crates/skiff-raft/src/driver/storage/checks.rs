@@ -13,6 +13,13 @@ pub(crate) fn log(reader: &dyn LogReader) -> Option<DataFault> {
     Some(DataFault::Log { through })
 }
 
+/// Whether the store's files are in place, or why not. `None` after a panic, which shows neither that
+/// the files are gone nor that they are back.
+pub(super) fn presence(reader: &dyn LogReader) -> Option<Result<(), String>> {
+    let checked = catch_unwind(AssertUnwindSafe(|| reader.check_present())).ok()?;
+    Some(checked.map_err(|error| error.to_string()))
+}
+
 /// The files that a restart would not find.
 pub(crate) fn missing_data(reader: &dyn LogReader) -> Option<MissingData> {
     catch_unwind(AssertUnwindSafe(|| reader.missing_data())).ok()?
@@ -39,4 +46,28 @@ pub(crate) fn snapshot(store: &dyn SnapshotStore, position: Position) -> Option<
     };
     let reason = catch_unwind(AssertUnwindSafe(check)).ok()??;
     Some(DataFault::Snapshot { position, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_replica::{Index, core::Entry};
+
+    use super::*;
+
+    struct Panicking;
+
+    impl LogReader for Panicking {
+        fn read(&self, _: Index, _: Index, _: usize) -> Result<Vec<Entry>, StoreError> {
+            Ok(Vec::new())
+        }
+
+        fn check_present(&self) -> Result<(), StoreError> {
+            panic!("on purpose")
+        }
+    }
+
+    #[test]
+    fn a_panic_does_not_count_as_the_return_of_the_files() {
+        assert_eq!(presence(&Panicking), None);
+    }
 }
