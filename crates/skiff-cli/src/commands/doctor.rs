@@ -53,10 +53,8 @@ pub(crate) async fn run(mut args: Doctor) -> Result<(), Failure> {
     survey.access_flags = args.nodes.access_flags();
     survey.config_file = args.nodes.config_file();
     survey.has_peer_files = args.nodes.peer_files.is_set();
-    survey.group = args.nodes.group.take();
-    if let Some(group) = survey.group {
-        probe_failures(&args.nodes.client()?, group, &mut survey).await;
-    }
+    survey.group = args.nodes.group;
+    probe_failures(&mut args.nodes, &mut survey).await?;
     let findings = diagnose(&survey);
     let notes = notes(&survey);
     if args.json {

@@ -12,7 +12,7 @@ use skiff::ReadError;
 pub(crate) use self::priorities::preferred_over;
 use crate::{
     connect::{Nodes, StatusReply, check_instances, is_contested, query_statuses},
-    diagnosis::{Refusal, Survey, SurveyedNode, survey},
+    diagnosis::{Refusal, Survey, SurveyedNode, probe_failures, survey},
     error::Failure,
     output::{self, escaped},
 };
@@ -38,7 +38,7 @@ pub(crate) struct StatusArgs {
     links: bool,
 }
 
-pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
+pub(crate) async fn run(mut args: StatusArgs) -> Result<(), Failure> {
     let client = args.nodes.client()?;
     let replies = if args.json && !args.all {
         let replies = query_statuses(&client, &args.nodes.nodes).await;
@@ -59,7 +59,8 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
         }
         replies
     } else {
-        let survey = survey(&client, &args.nodes.nodes).await;
+        let mut survey = survey(&client, &args.nodes.nodes).await;
+        probe_failures(&mut args.nodes, &mut survey).await?;
         if args.json {
             let discovered = survey.nodes.iter().filter(|node| node.discovered);
             survey.given.iter().chain(discovered).try_for_each(print_json)?;
@@ -67,6 +68,11 @@ pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
             print(&survey, args.links);
         }
         if survey.given.iter().all(|node| node.refusal == Some(Refusal::Group)) {
+            if !survey.failed_replicas.is_empty() {
+                return Err(Failure::failed(
+                    "the group has failed; see `skiff hosts` for the remedy",
+                ));
+            }
             return Err(Failure::failed(
                 "give --group a group that these hosts run, or omit it for standalone nodes; \
                  `skiff hosts --json` lists the groups",

@@ -1,14 +1,18 @@
 //! A group's replicas that have failed on their hosts. Only the host can give the cause, because a
 //! failed replica answers no request.
 
-use skiff::Client;
-use skiff_kv::Kv;
 use tokio::task::JoinSet;
 
 use super::{Finding, Survey, remedy::Command, survey::FailedReplica};
+use crate::{connect::Nodes, error::Failure};
 
-/// Asks the surveyed hosts for the failures of `group`. `hosts` must not be a group's client.
-pub(crate) async fn probe_failures(hosts: &Client<Kv>, group: u64, survey: &mut Survey) {
+/// Asks the surveyed hosts for the failures of the group that `nodes` selects, if it selects one.
+pub(crate) async fn probe_failures(nodes: &mut Nodes, survey: &mut Survey) -> Result<(), Failure> {
+    // The requests go to the hosts themselves, so their client must have no group.
+    let Some(group) = nodes.group.take() else { return Ok(()) };
+    let hosts = nodes.client();
+    nodes.group = Some(group);
+    let hosts = hosts?;
     let mut requests = JoinSet::new();
     // An address that has not responded would only cost another timeout.
     let responding = survey.nodes.iter().filter(|it| it.status.is_some() || it.refusal.is_some());
@@ -25,16 +29,17 @@ pub(crate) async fn probe_failures(hosts: &Client<Kv>, group: u64, survey: &mut 
     failed.sort_by(|one, other| one.host.cmp(&other.host));
     failed.dedup_by(|one, other| one.host == other.host);
     survey.failed_replicas = failed;
+    Ok(())
 }
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
-    let finding = |FailedReplica { host, error }: &FailedReplica| {
+    let finding = |replica: &FailedReplica| {
         let advice = "fix that cause. The host's supervisor keeps restarting the replica, unless \
                       its state has diverged. To follow that";
         let command = format!("skiff hosts --nodes ADDRESSES{}", survey.access_flags);
         let remedy = survey.remedy(advice, Command::from(command));
-        let problem = format!("the replica on `{host}` has failed: {error}");
-        let finding = Finding::warning("replica-failed", problem, remedy).on(host);
+        let finding = Finding::warning("replica-failed", replica.to_string(), remedy);
+        let finding = finding.on(&replica.host);
         finding.critical_if(survey.leader().is_none())
     };
     survey.failed_replicas.iter().map(finding).collect()

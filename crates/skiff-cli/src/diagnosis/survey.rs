@@ -58,6 +58,12 @@ pub(crate) struct FailedReplica {
     pub(super) error: String,
 }
 
+impl std::fmt::Display for FailedReplica {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the replica on `{}` has failed: {}", self.host, self.error)
+    }
+}
+
 /// A node, or an address at which none responded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SurveyedNode {

@@ -230,6 +230,7 @@ fn a_group_that_is_down_on_every_host_is_reported_with_its_error() {
         ("hosts --group 3", "group 3 has failed on a: the state machine failed at index"),
         ("hosts --group 3 --json", r#""last_error":"the state machine failed"#),
         ("hosts --group 4", "members that do not run on a: 4"),
+        ("status --group 3", "the replica on `a` has failed: the state machine failed"),
         ("doctor --group 3", "on purpose"),
         ("doctor --group 3 --json", r#""code":"replica-failed""#),
     ] {

@@ -28,6 +28,7 @@ pub(super) fn remarks(survey: &Survey) -> Vec<String> {
     for (condition, nodes) in reported(survey) {
         remarks.push(format!("{condition} (on {})", names(nodes)));
     }
+    remarks.extend(survey.failed_replicas.iter().map(ToString::to_string));
     for node in &survey.nodes {
         let Some(status) = &node.status else {
             remarks.push(no_status(survey, node));
