@@ -136,7 +136,12 @@ fn a_flipped_bit_in_an_acknowledged_record_is_refused_with_file_offset_and_index
     let listen = free_address();
     let directory = written(&listen);
     let dir = directory.path().join("data");
-    // The genesis is entry 1, the leader's first is 2, and the flipped one is 3.
+    // On a slow machine, a digest entry precedes the put.
+    let exported = skiff(&["log", "export", path(&dir)]);
+    let lines = serde_json::Deserializer::from_slice(&exported.stdout).into_iter();
+    let mut entries = lines.map(Result::<serde_json::Value, _>::unwrap);
+    let put = entries.find(|it| it["holds"].as_str().is_some_and(|it| it.starts_with("put")));
+    let index = put.unwrap()["index"].clone();
     // A later batch proves that the one before it was synced.
     let args = ["--listen", &listen, "--data-dir", path(&dir)];
     let mut server = Server::start(&args);
@@ -150,7 +155,7 @@ fn a_flipped_bit_in_an_acknowledged_record_is_refused_with_file_offset_and_index
     fs::write(&file, &bytes).unwrap();
     assert_mentions(
         &refused(CORRUPT, &directory, &listen, &[]),
-        &[path(&file), "at byte", "entries 3 to 3 are lost"],
+        &[path(&file), "at byte", &format!("entries {index} to {index} are lost")],
     );
     let verify = skiff(&["log", "verify", path(&dir)]);
     assert_eq!(verify.status.code(), Some(5), "{}", output_text(&verify));
