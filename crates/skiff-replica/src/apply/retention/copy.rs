@@ -133,8 +133,8 @@ impl FeedCopy {
 
         let ranges = self.missing_ranges(held, member);
         let offers = self.offers(&ranges, member, cx);
-        let Some(range) = offers.first().map(|offer| offer.range).or(ranges.first().copied())
-        else {
+        let offered = offers.first().map(|offer| offer.range);
+        let Some(range) = offered.or_else(|| ranges.first().copied()) else {
             self.unanswered = 0;
             self.doublings = 0;
             self.needed_since.clear();
