@@ -137,7 +137,7 @@ fn a_flipped_bit_in_an_acknowledged_record_is_refused_with_file_offset_and_index
     let directory = written(&listen);
     let dir = directory.path().join("data");
     // On a slow machine, a digest entry precedes the put.
-    let exported = skiff(&["log", "export", path(&dir)]);
+    let exported = skiff(&["log", "export", "--json", path(&dir)]);
     let lines = serde_json::Deserializer::from_slice(&exported.stdout).into_iter();
     let mut entries = lines.map(Result::<serde_json::Value, _>::unwrap);
     let put = entries.find(|it| it["holds"].as_str().is_some_and(|it| it.starts_with("put")));
