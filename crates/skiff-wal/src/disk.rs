@@ -164,7 +164,8 @@ pub trait DiskFile: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If the space is not reserved, as in the default implementation. The log then writes zeros.
+    /// If the space is not reserved, as in the default implementation. The log then writes zeros,
+    /// unless the error is a lack of space.
     fn allocate(&self, size: u64) -> io::Result<()> {
         let _ = size;
         Err(io::ErrorKind::Unsupported.into())

@@ -200,14 +200,25 @@ fn create<D: Disk>(disk: &D, request: &SegmentRequest, name: &str) -> io::Result
     let file = disk.create(name)?;
     let size = whole_pages(request.size);
     // btrfs reports reserved blocks as free for a while, which would hide a full disk.
-    if request.batch_bytes >= LARGE_BATCH && !disk.is_copy_on_write() && file.allocate(size).is_ok()
-    {
+    let may_reserve = request.batch_bytes >= LARGE_BATCH && !disk.is_copy_on_write();
+    if may_reserve && is_reserved(file.allocate(size))? {
         file.sync()?;
     } else {
         let syncs = if request.is_awaited { Syncs::AtEnd } else { Syncs::EachChunk };
         fill_with_zeros(&file, 0, size, syncs)?;
     }
     finish(disk, request, file, size, false)
+}
+
+/// Whether an allocation has reserved the segment's blocks, so that it needs no zeros. Without space,
+/// the zeros would take all that is left, and also the ballast that a journal then releases for
+/// snapshots.
+fn is_reserved(allocation: io::Result<()>) -> io::Result<bool> {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    match allocation {
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Err(error),
+        allocation => Ok(allocation.is_ok()),
+    }
 }
 
 /// Writes the header, and makes the segment and its name durable. The file's length must be durable
@@ -280,5 +291,12 @@ mod tests {
         // The header has a sync of its own.
         assert_eq!(syncs(true), 1 + 1);
         assert_eq!(syncs(false), 16 + 1);
+    }
+
+    #[test]
+    fn zeros_replace_a_failed_allocation_unless_it_lacked_space() {
+        assert!(is_reserved(Ok(())).unwrap());
+        assert!(!is_reserved(Err(io::ErrorKind::Unsupported.into())).unwrap());
+        is_reserved(Err(io::ErrorKind::StorageFull.into())).unwrap_err();
     }
 }
