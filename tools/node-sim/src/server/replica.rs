@@ -86,7 +86,7 @@ pub(super) async fn supervise(program: &ServerProgram, group: &Group, supervised
 }
 
 /// Some failures, such as a failed sync of a host's journal, end only with the process.
-fn exit_if_failing(program: &ServerProgram, group: GroupId, failures: u32) {
+pub(super) fn exit_if_failing(program: &ServerProgram, group: GroupId, failures: u32) {
     if program.world.plan.settings.exits_on_error || failures >= 4 {
         program.restart(group, Restart::StopProcess);
     }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     RESTART_DELAY, Replica, ServerProgram, Supervised,
-    replica::{check_stop, handle_start_error, is_excused, observe, stop},
+    replica::{check_stop, exit_if_failing, handle_start_error, is_excused, observe, stop},
 };
 use crate::{
     engine::{AnyNode, Ledger, REDB_FILE, with_node},
@@ -112,6 +112,7 @@ pub(super) async fn follow(
     let server = program.server;
     let mut interrupt = supervised.interrupt.subscribe();
     let mut was_stopped = false;
+    let mut failures = 0;
     while !program.is_exiting()
         && let Some(placement) = group.placement(server.index)
     {
@@ -125,8 +126,11 @@ pub(super) async fn follow(
             match program.sometimes_cancelled(Box::pin(supervisor.start(group.id, founders))).await
             {
                 Some(Ok(())) => was_stopped = false,
-                Some(Err(error)) => _ = handle_start_error(program, group.id, &error),
-                None => {}
+                Some(Err(error)) if handle_start_error(program, group.id, &error) => {
+                    failures += 1;
+                    exit_if_failing(program, group.id, failures);
+                }
+                Some(Err(_)) | None => {}
             }
         }
         // A replica that has joined needs nothing further from the program.
@@ -174,9 +178,8 @@ async fn remedy(program: &ServerProgram, host: &Host, replica: &GroupStatus) {
     }
     // A group that rejoins copies its log out of the journal.
     make_room_for_copy(program);
-    // The error has no type here, but the victim may lose any file.
-    let is_victim = server.index == world.plan.victim && world.plan.voters >= 3;
-    if is_victim && lock(&server.state).has_lost_files {
+    // The error has no type here, but the engine's file is the only one that needs a remedy.
+    if lock(&server.state).has_lost_files {
         let file = program.directory(*group).join(REDB_FILE);
         let _tried_again = server.machine.operate(|| fs::remove_file(file));
     }
