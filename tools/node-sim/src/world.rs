@@ -67,6 +67,8 @@ pub(crate) struct ServerState {
     pub(crate) rejoins: bool,
     /// A drain has begun here, so the host may be marked as drained.
     pub(crate) was_drained: bool,
+    /// The operator restarts the program for a refused start only from this time.
+    pub(crate) next_restart_at: Duration,
     /// The time at which the last fault of this server ends.
     pub(crate) faults_until: Duration,
 }

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use skiff::{ChangeError, MoveError};
+use skiff_sim_kernel::now;
 use tokio::time::timeout;
 
 use super::{Operator, on_server, persist};
@@ -16,6 +17,8 @@ use crate::{
 
 /// The time that each group may take in one call.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A start can also fail for a corrupt file. The program needs time to remedy that.
+const RESTART_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A replica that a drain moves. Each group has one server without a replica.
 #[derive(Clone, Copy)]
@@ -59,7 +62,7 @@ where
     };
     // A journal that has failed starts no replica until its host restarts.
     for server in &world.servers {
-        if error.is_refused_start && lock(&server.state).has_had_errors {
+        if error.is_refused_start && is_restart_due(server) {
             let restart = |program: Arc<ServerProgram>| async move {
                 program.restart(1, Restart::StopProcess);
             };
@@ -67,6 +70,18 @@ where
         }
     }
     Err(error.message)
+}
+
+/// Whether the server's journal may have failed, and the server has not been restarted for that
+/// recently. Counts as such a restart.
+fn is_restart_due(server: &Server) -> bool {
+    let now = now();
+    let mut state = lock(&server.state);
+    let is_due = state.has_had_errors && now >= state.next_restart_at;
+    if is_due {
+        state.next_restart_at = now + RESTART_INTERVAL;
+    }
+    is_due
 }
 
 /// Has a host start its replica, which is empty if the host has lost it.
