@@ -87,7 +87,7 @@ function* libraryMessages() {
     const root = path.join(__dirname, `../../../crates/skiff-${crate}/src`);
     for (const file of fs.readdirSync(root, { recursive: true })) {
       // The package has no hosts of groups, and none of the library's logs or metrics.
-      if (!file.endsWith('.rs') || /tests|conformance|compat|host|journal|telemetry|metrics/.test(file)) continue;
+      if (!file.endsWith('.rs') || /tests|conformance|compat|host|moves|journal|telemetry|metrics/.test(file)) continue;
       const [source] = fs.readFileSync(path.join(root, file), 'utf8').split('mod tests {');
       const code = source.replace(/^\s*\/\/.*|'"'/gm, '');
       for (const [, text] of code.matchAll(/"((?:[^"\\]|\\.)*)"/gs)) yield text.replace(/\\\n\s*/g, '');
