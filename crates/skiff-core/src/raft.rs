@@ -390,6 +390,11 @@ impl Raft {
         self.local.outbox.event(Event::ElectionTimeout);
         if matches!(self.role, Role::Candidate(_)) {
             self.local.timeout_doublings += 1;
+            // No voter has been asked yet. A new round would lose this term, whose number then
+            // deposes the leader of a transfer without electing another.
+            if !self.local.is_vote_durable() && self.local.config.options.pre_vote {
+                return self.local.restart_election_timer();
+            }
         }
         self.transition(if self.local.config.options.pre_vote {
             Transition::PreCampaign

@@ -12,7 +12,7 @@ use skiff_storage::{DiskSpace, StoreCause, StoreReserve};
 
 pub(crate) use self::{
     lag::Growth,
-    latency::Latency,
+    latency::{Latency, write_limit},
     space::{Space, WriteRefusal},
 };
 use crate::{error::ReplicaError, event::Event, local::Local, status::RefusalCause};
@@ -102,7 +102,7 @@ impl LogIo {
     }
 
     pub(crate) fn write_done(&mut self, local: &mut Local) {
-        self.latency.write_done(local.now);
+        self.latency.write_done(local.now, write_limit(local));
         self.space.written().into_iter().for_each(|event| local.emit(event));
     }
 

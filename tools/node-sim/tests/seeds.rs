@@ -58,6 +58,20 @@ fn slow_hosts_answer_in_time_and_send_each_entry_once() {
     check_slow_cluster("2543", "hosts");
 }
 
+/// A leader with a slow disk begins its transfer while a large command crosses a link of 5 Mbit/s.
+#[test]
+fn a_transfer_waits_for_a_large_command_on_a_slow_link() {
+    check_slow_cluster("422463", "hosts");
+}
+
+/// The syncs of every host take between 0 and 500 ms.
+#[test]
+fn a_priority_does_not_move_the_leader_to_an_erratic_disk() {
+    let plan = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plans/erratic-disks.json");
+    let Finished { code, output } = simulate(&["--plan", plan]);
+    assert_eq!(code, Some(0), "{output}");
+}
+
 #[test]
 fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
     let file = format!("{}/plan-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());

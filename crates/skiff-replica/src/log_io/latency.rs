@@ -2,9 +2,21 @@
 
 use skiff_core::Instant;
 
+use crate::local::Local;
+
+/// The target of a transfer must fit this many log writes into `max_election_timeout`: the one in
+/// flight, the remaining entries, and its vote. A slower target risks that the leader appends
+/// entries again, so that the target's election deposes the leader but fails.
+const TRANSFER_WRITES: u64 = 3;
+
 /// An outrun disk has recovered once this many writes in a row were quicker by this factor.
 const RECOVERY_WRITES: u32 = 5;
 const RECOVERY_FACTOR: u64 = 3;
+
+/// The longest log write that is quick enough for the target of a transfer.
+pub(crate) const fn write_limit(local: &Local) -> u64 {
+    local.timeouts.election / TRANSFER_WRITES
+}
 
 /// The durations of the latest writes. The core has at most one write in flight.
 #[derive(Debug, Default)]
@@ -13,6 +25,8 @@ pub(crate) struct Latency {
     /// In nanoseconds, newest first. Zero until that many writes have completed.
     latest: [u64; 2],
     done_at: Option<Instant>,
+    /// When the last two slow writes completed, newest first.
+    slow_at: [Option<Instant>; 2],
     outrun: Option<Outrun>,
 }
 
@@ -29,10 +43,14 @@ impl Latency {
         self.started_at = Some(now);
     }
 
-    pub(super) fn write_done(&mut self, now: Instant) {
+    /// A write that took longer than `limit` counts as slow.
+    pub(super) fn write_done(&mut self, now: Instant, limit: u64) {
         if let Some(at) = self.started_at.take() {
             self.latest = [now.since(at), self.latest[0]];
             self.done_at = Some(now);
+            if now.since(at) > limit {
+                self.slow_at = [Some(now), self.slow_at[0]];
+            }
             if let Some(outrun) = &mut self.outrun {
                 let is_quick = now.since(at) <= outrun.latency / RECOVERY_FACTOR;
                 outrun.quick_writes = if is_quick { outrun.quick_writes + 1 } else { 0 };
@@ -50,6 +68,11 @@ impl Latency {
     /// log counts as recovered, as in [`sustained`](Self::sustained).
     pub(crate) fn is_outrun(&self, now: Instant, max_age: u64) -> bool {
         self.outrun.is_some() && self.is_active(now, max_age)
+    }
+
+    /// Whether two slow writes have completed within the last `period`, even with quick ones between.
+    pub(crate) fn is_erratic(&self, now: Instant, period: u64) -> bool {
+        self.slow_at[1].is_some_and(|at| now.since(at) < period)
     }
 
     fn is_active(&self, now: Instant, max_age: u64) -> bool {
@@ -73,7 +96,7 @@ mod tests {
         let mut now = Instant(0);
         for (duration, sustained) in [(90, 0), (1, 1), (80, 1), (70, 70), (95, 70), (2, 2)] {
             latency.write_started(now);
-            latency.write_done(now.after(duration));
+            latency.write_done(now.after(duration), 50);
             assert_eq!(
                 latency.sustained(now.after(999), 1_000),
                 sustained,
@@ -85,18 +108,32 @@ mod tests {
     }
 
     #[test]
+    fn a_disk_is_erratic_while_two_of_its_slow_writes_are_recent() {
+        let mut latency = Latency::default();
+        let mut now = Instant(0);
+        for (duration, is_erratic) in
+            [(90, false), (1, false), (80, true), (1, true), (1, false), (50, false), (70, false)]
+        {
+            latency.write_started(now);
+            latency.write_done(now.after(duration), 50);
+            assert_eq!(latency.is_erratic(now.after(100), 350), is_erratic, "at {now:?}");
+            now = now.after(100);
+        }
+    }
+
+    #[test]
     fn an_outrun_disk_recovers_by_several_quick_writes_or_by_idleness() {
         let mut latency = Latency { latest: [500, 500], ..Latency::default() };
         latency.set_outrun();
         let now = Instant(0);
         for duration in [1, 1, 1, 1, 400, 100, 100, 100, 100] {
             latency.write_started(now);
-            latency.write_done(now.after(duration));
+            latency.write_done(now.after(duration), 50);
             assert!(latency.is_outrun(now.after(999), 1_000));
             assert!(!latency.is_outrun(now.after(2_000), 1_000));
         }
         latency.write_started(now);
-        latency.write_done(now.after(100));
+        latency.write_done(now.after(100), 50);
         assert!(!latency.is_outrun(now.after(999), 1_000));
     }
 }

@@ -3,15 +3,13 @@
 use skiff_core::Instant;
 use skiff_transport::Fitness;
 
-use crate::{apply::Member, context::Context, local::Local};
-
-/// The target of a transfer must fit this many log writes into `max_election_timeout`: the one in
-/// flight, the remaining entries, and its vote. A slower target risks that the leader appends
-/// entries again, so that the target's election deposes the leader but fails.
-const TRANSFER_WRITES: u64 = 3;
+use crate::{apply::Member, context::Context, local::Local, log_io::write_limit};
 
 /// An idle node forgets its slow writes after this many times `max_election_timeout`.
 const LATENCY_TIMEOUTS: u64 = 20;
+
+/// Two slow writes within this many times `max_election_timeout` withdraw the node's priority.
+const ERRATIC_TIMEOUTS: u64 = 10;
 
 /// A failed leader task impairs its node for this many times `max_election_timeout`.
 const PENALTY_TIMEOUTS: u64 = 100;
@@ -55,6 +53,13 @@ impl Application {
     }
 }
 
+/// Whether some recent log writes were too slow for a transfer. Such a node may be fit at the moment,
+/// but a mere preference is no reason to risk a failed election.
+pub(crate) fn has_erratic_disk(cx: &Context) -> bool {
+    let period = cx.local.timeouts.election.saturating_mul(ERRATIC_TIMEOUTS);
+    cx.log.latency().is_erratic(cx.local.now, period)
+}
+
 /// The fitness of a member that is not shutting down.
 pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fitness {
     if application.is_unavailable || cx.log.cannot_append() || member.overdue(&cx.local).is_some() {
@@ -69,7 +74,7 @@ pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fi
         id == cx.local.id()
             || cx.links().of_node(id).any(|(_, link)| now.since(link.heard_at) < silence)
     };
-    let is_fit = latency <= timeout / TRANSFER_WRITES
+    let is_fit = latency <= write_limit(&cx.local)
         && !cx.log.latency().is_outrun(now, max_age)
         && application.penalty.is_none_or(|penalty| penalty.end <= now)
         && member.raft.membership().has_quorum(is_reached);

@@ -126,7 +126,8 @@ impl Replica {
                 && self.raft().is_some_and(|it| it.leader().is_some()));
         // Otherwise the priority stays zero, so that it does not attract leadership to a node that
         // could not serve.
-        if profile.fitness == Fitness::Fit && is_current && !policy.last_resort {
+        let is_fit = profile.fitness == Fitness::Fit && !fitness::has_erratic_disk(&self.cx);
+        if is_fit && is_current && !policy.last_resort {
             profile.priority = policy.priority;
         }
         profile

@@ -6,6 +6,9 @@
 //!
 //! The catch-up and the election each have their own timeout. `TimeoutNow` cannot be withdrawn, so
 //! proposals that the leader accepted during a late election would fail.
+//!
+//! Large entries can take longer than that timeout to cross a slow link. The catch-up therefore gets
+//! further time while they are uncommitted. New proposals would wait behind them in any case.
 
 use super::Leader;
 use crate::{
@@ -17,6 +20,12 @@ use crate::{
     transfer::Transfer,
     types::{Index, Instant, NodeId, Token},
 };
+
+/// The rate of the slowest link for which a catch-up allows: 4 Mbit/s.
+const BYTES_PER_MILLISECOND: u64 = 500;
+
+/// The most time that a catch-up gets for uncommitted entries, in milliseconds.
+const SENDING_MILLISECONDS_MAX: u64 = 10_000;
 
 impl Transfer {
     /// Emits the outcome and responds to the request.
@@ -49,7 +58,7 @@ impl Leader {
                 self.transfer = Some(Transfer {
                     token,
                     to,
-                    deadline: self.step_deadline(local, to),
+                    deadline: self.step_deadline(local, to).after(self.sending_time(local)),
                     has_caught_up: false,
                     timeout_now_sent: false,
                 });
@@ -62,6 +71,23 @@ impl Leader {
     /// The deadline of a step that begins now, in a transfer to `to`.
     fn step_deadline(&self, local: &Local, to: NodeId) -> Instant {
         local.now.after(self.exchange_timeout(local, |id| id == to))
+    }
+
+    /// The time that a slow link needs to carry the uncommitted entries to every peer.
+    fn sending_time(&self, local: &Local) -> u64 {
+        let bytes = (local.log.uncommitted_bytes as u64).saturating_mul(self.peers.len() as u64);
+        let milliseconds = (bytes / BYTES_PER_MILLISECOND).min(SENDING_MILLISECONDS_MAX);
+        milliseconds * 1_000_000
+    }
+
+    /// Withdraws the time for uncommitted entries once a quorum has them, so that a target that
+    /// hangs does not hold up the proposals any longer than with small entries.
+    fn shorten_catch_up(&mut self, local: &Local) {
+        let Some(transfer) = self.transfer else { return };
+        if !transfer.has_caught_up && local.log.committed == local.log.last.index {
+            let deadline = transfer.deadline.min(self.step_deadline(local, transfer.to));
+            self.transfer = Some(Transfer { deadline, ..transfer });
+        }
     }
 
     fn validate_successor(&self, local: &Local, to: NodeId) -> Result<NodeId, TransferFailure> {
@@ -97,6 +123,7 @@ impl Leader {
     /// Resends `TimeoutNow` on each heartbeat, in case it was lost. Aborts the transfer at its
     /// deadline, or if the target is no longer a voter.
     pub(super) fn tick_transfer(&mut self, local: &mut Local, heartbeat: bool) {
+        self.shorten_catch_up(local);
         let Some(transfer) = &mut self.transfer else { return };
         transfer.timeout_now_sent &= !heartbeat;
         let transfer = *transfer;

@@ -39,6 +39,51 @@ fn is_taken(cluster: &mut Cluster, node: NodeId, token: u64) -> bool {
     cluster.answer(node, token).is_none_or(|answer| answer.is_ok())
 }
 
+/// Starts a transfer to `B` just after a command of 500 kB, which the followers are slow to store.
+fn transfer_behind_a_large_command() -> Cluster {
+    let mut cluster = three();
+    cluster.member(B).slow_disk = true;
+    cluster.member(C).slow_disk = true;
+    cluster.propose(A, 1, "x".repeat(500_000).leak());
+    transfer(&mut cluster, A, B);
+    cluster
+}
+
+#[test]
+fn the_catch_up_allows_for_large_entries_that_no_quorum_has() {
+    let mut cluster = transfer_behind_a_large_command();
+    cluster.run(1_500);
+    assert!(cluster.answer(A, TRANSFER).is_none());
+    cluster.member(B).slow_disk = false;
+    cluster.persist(B);
+    assert!(cluster.run_until(100, |cluster| cluster.raft(B).is_leader()));
+}
+
+#[test]
+fn large_entries_that_a_quorum_has_do_not_prolong_the_catch_up() {
+    let mut cluster = transfer_behind_a_large_command();
+    cluster.persist(C);
+    cluster.run(400);
+    assert_eq!(failure(&cluster, A), Some(TransferFailure::Behind));
+}
+
+#[test]
+fn a_target_keeps_its_term_while_its_vote_waits_behind_another_write() {
+    let mut cluster = three();
+    let term = cluster.raft(A).term();
+    cluster.member(B).slow_disk = true;
+    transfer(&mut cluster, A, B);
+    cluster.settle();
+    assert_eq!(cluster.raft(B).term(), term.next());
+    // The timer may expire before the write has been pending for long enough to count as stuck.
+    cluster.time_out(B);
+    cluster.member(B).slow_disk = false;
+    cluster.persist(B);
+    cluster.settle();
+    assert!(cluster.raft(B).is_leader());
+    assert_eq!(cluster.raft(B).term(), term.next());
+}
+
 /// A leader stepped down in mid-transfer. When it was elected again it still refused commands as
 /// "in transfer".
 #[test]
