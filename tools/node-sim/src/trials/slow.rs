@@ -189,6 +189,7 @@ async fn add_learner(
     }
     note!("a new member joins");
     let end = new.leader().cursor().await.index();
+    let first_leader = new.leader().server.index;
     let traffic = Traffic::begin(load);
     operator.place(new.server, Start::Learner).await;
     // The creation of its files takes many syncs, and does not involve the others.
@@ -211,7 +212,10 @@ async fn add_learner(
     let shares_lane = new.world.groups.len() > 1 && !slowness.joins_by_snapshot;
     let delay = if shares_lane { slowness.time_to_send(state_bytes) } else { Duration::ZERO };
     load.during(delay, timely_join).await;
-    traffic.check(new.server, state_bytes);
+    // The one transfer that the trial permits may come this late. The successor cannot know what its
+    // predecessor has in flight, and sends that again.
+    let senders = if new.leader().server.index == first_leader { 1 } else { 2 };
+    traffic.check(new.server, senders * state_bytes);
 
     let status = new.promptly("report", || on_node!(new, node => Ok(node.status().await))).await;
     // The initial state counts as a snapshot at index 1.
