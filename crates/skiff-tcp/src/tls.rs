@@ -47,6 +47,7 @@ mod algorithms;
 mod authorize;
 mod budget;
 mod certificate;
+mod common_name;
 mod credentials;
 mod der;
 mod endpoint;
@@ -55,6 +56,7 @@ mod error;
 pub mod handshake;
 mod hosts;
 mod identity;
+mod peer_rules;
 mod pem;
 mod proof;
 mod rejection;
@@ -72,16 +74,18 @@ use std::{
 use skiff_transport::TlsStatus;
 use tokio::sync::watch;
 
-use self::{credentials::Credentials, source::Source};
 pub use self::{
+    common_name::common_name,
     der::Der,
     error::TlsError,
     identity::{Identity, IdentityError, PEER_DNS_NAME, Role},
+    peer_rules::PeerRules,
     pem::{Mode, Pem},
     rejection::explain_unsupported,
     source::PeerFiles,
     trust::Trust,
 };
+use self::{credentials::Credentials, source::Source};
 pub(crate) use self::{endpoint::Endpoint, proof::Proof, session::Session, supervisor::supervise};
 use crate::lock::lock;
 

@@ -18,7 +18,6 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use self::credentials::{Credentials, Sources, read_server, read_trust};
-use super::common_name;
 use crate::{Config, ConfigError, Scheme, Store};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,7 +40,7 @@ pub(super) enum Credential {
 impl Credential {
     pub(super) fn common_name(&self) -> Option<String> {
         let Self::Certificate(chain) = self else { return None };
-        common_name::of(chain.first()?)
+        skiff::tls::common_name(chain.first()?)
     }
 }
 

@@ -49,6 +49,7 @@ pub(super) struct Credentials {
     pub(super) identity: Identity,
     /// Whether the certificates of both sides name hosts instead of identities.
     pub(super) names_hosts: bool,
+    pub(super) rules: super::PeerRules,
     pub(super) chain: Chain,
     pub(super) status: TlsStatus,
     pub(super) trust: Trust,
@@ -179,6 +180,7 @@ impl Credentials {
             generation,
             identity,
             names_hosts,
+            rules: files.map(|files| files.rules.clone()).unwrap_or_default(),
             chain,
             status,
             trust,

@@ -82,20 +82,24 @@ impl Endpoint {
                 io::ErrorKind::QuotaExceeded,
                 "too many unfinished TLS handshakes",
             )),
-            session = self.accept_admitted(socket) => session,
+            session = self.accept_admitted(socket, from) => session,
         }
     }
 
     /// Tells TLS from plaintext by the first byte, which stays in the socket for the next reader.
-    async fn accept_admitted(&self, socket: &Socket) -> io::Result<Option<Session>> {
+    async fn accept_admitted(&self, socket: &Socket, from: IpAddr) -> io::Result<Option<Session>> {
         let first = socket.peek().await?;
         let own = self.tls.credentials();
         if first == TLS_HANDSHAKE {
             let connection = ServerConnection::new(own.server.clone()).map_err(io::Error::other)?;
             let turns = Some(&self.turns);
-            return Session::establish(connection.into(), socket.stream(), &own, turns)
-                .await
-                .map(Some);
+            let session =
+                Session::establish(connection.into(), socket.stream(), &own, turns).await?;
+            // A proof has at least one certificate.
+            if let Err(reason) = own.rules.check_source(&session.proof().chain[0], from).await {
+                return Err(SecurityError::io(format!("the remote certificate {reason}")));
+            }
+            return Ok(Some(session));
         }
         if first != MAGIC[0] {
             return Err(io::Error::other(PreambleError::Magic));

@@ -6,11 +6,11 @@
 //!
 //! - A node's own certificate must name the address that the node advertises.
 //! - A listener's certificate must name the address that was dialled.
-//! - A remote node's certificate must name the address in each of its hellos. The source address of
-//!   the socket is not used, because NAT and proxies change it.
+//! - A remote node's certificate must name the address in each of its hellos.
 //!
 //! For example, the holder of a certificate for `10.0.0.1` can be the node at `10.0.0.1:2380`, or
 //! an administrator anywhere. It can neither answer for `10.0.0.2:2380` nor advertise that address.
+//! `peer_rules` can also restrict the holders, and the addresses from which they connect.
 
 use std::net::IpAddr;
 

@@ -84,6 +84,9 @@ impl Proof {
             own.trust.check(chain, is_server, verified_at)
         };
         trusted.map_err(|reason| format!("the remote certificate {reason}"))?;
+        // `describe_holder` has refused an empty chain.
+        let allowed = own.rules.check_names(&chain[0]);
+        allowed.map_err(|reason| format!("the remote certificate {reason}"))?;
         Ok(Self {
             identity,
             names_hosts: own.names_hosts,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    Pem, TlsError,
+    PeerRules, Pem, TlsError,
     pem::{CA, CRL, KEY, read_required},
 };
 use crate::address::Address;
@@ -25,6 +25,8 @@ pub struct PeerFiles {
     pub cluster: String,
     /// The address whose host the certificate must name; `None` for a client.
     pub advertised: Option<Address>,
+    /// The restrictions on the remote side's certificate.
+    pub rules: PeerRules,
 }
 
 #[derive(Clone, Debug)]

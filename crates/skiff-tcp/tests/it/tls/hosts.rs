@@ -12,7 +12,7 @@ use rustls::{
     ServerConfig, ServerConnection,
     pki_types::{CertificateRevocationListDer, pem::PemObject},
 };
-use skiff_tcp::tls::{PEER_DNS_NAME, PeerFiles, Tls, TlsError};
+use skiff_tcp::tls::{PEER_DNS_NAME, PeerFiles, PeerRules, Tls, TlsError};
 use skiff_test_support::pki::{Ca, Holder};
 use skiff_transport::{Body, Hello, Signal, Standing};
 use tempfile::TempDir;
@@ -32,6 +32,10 @@ struct Peer {
 
 /// Starts a node on 127.0.0.1, which takes the first of `hosts` for its own.
 fn peer(ca: &Ca, hosts: &[&str]) -> Peer {
+    peer_with(ca, hosts, PeerRules::default())
+}
+
+fn peer_with(ca: &Ca, hosts: &[&str], rules: PeerRules) -> Peer {
     let dir = tempfile::tempdir().unwrap();
     let holder = ca.issue_for_hosts(hosts, &[ServerAuth, ClientAuth], 3600);
     holder.write(dir.path(), &[ca]);
@@ -43,6 +47,7 @@ fn peer(ca: &Ca, hosts: &[&str]) -> Peer {
         crl: Some(dir.path().join("crl")),
         cluster: "orders".to_owned(),
         advertised: Some(format!("{}:1", hosts[0]).parse().unwrap()),
+        rules,
     };
     let tls = Tls::from_peer_files(files).unwrap();
     Peer { node: party(&tls), tls, holder, dir }
@@ -73,6 +78,58 @@ fn a_listener_admits_only_a_certificate_with_both_usages_and_a_host() {
     let mut socket = raw_tls(&server.node.address, &ca, Some(&holder));
     socket.write_all(&flagged_preamble(SINGLE)).unwrap();
     socket.read_exact(&mut [0; 20]).unwrap();
+}
+
+/// Connects from 127.0.0.1 with a certificate for `hosts`. `refusal` is the reason that the listener
+/// must report, or `None` if it must admit the connection.
+fn check_rules(rules: &PeerRules, hosts: &[&str], refusal: Option<&str>) {
+    let ca = Ca::new("CA");
+    let server = peer_with(&ca, HOSTS, rules.clone());
+    let holder = ca.issue_for_hosts(hosts, &[ServerAuth, ClientAuth], 3600);
+    let mut socket = raw_tls(&server.node.address, &ca, Some(&holder));
+    let _may_be_refused = socket.write_all(&flagged_preamble(SINGLE));
+    let is_welcome = socket.read_exact(&mut [0; 20]).is_ok();
+    assert_eq!(is_welcome, refusal.is_none(), "{hosts:?} with {rules:?}");
+    if let Some(reason) = refusal {
+        reports(&server.node, reason);
+    }
+}
+
+#[test]
+fn a_listener_can_require_that_the_certificate_names_the_source_address() {
+    let rules = PeerRules { checks_source: true, ..PeerRules::default() };
+    check_rules(&rules, &["127.0.0.1"], None);
+    check_rules(&rules, &["127.0.0.9", "localhost"], None);
+    check_rules(&rules, &["127.0.0.9"], Some("does not name the source address 127.0.0.1"));
+    check_rules(&rules, &["*.etcd.test"], Some("does not name the source address"));
+}
+
+#[test]
+fn a_listener_can_require_a_common_name_or_a_host() {
+    let common = |name: &str| PeerRules {
+        common_names: vec!["other".to_owned(), name.to_owned()],
+        ..PeerRules::default()
+    };
+    // This is the subject that rcgen gives a certificate.
+    check_rules(&common("rcgen self signed cert"), HOSTS, None);
+    check_rules(&common("rcgen"), HOSTS, Some("has the common name"));
+
+    let host = |name: &str| PeerRules { hostnames: vec![name.to_owned()], ..PeerRules::default() };
+    check_rules(&host("a.etcd.test"), &["*.etcd.test"], None);
+    check_rules(&host("*.etcd.test"), &["*.etcd.test"], None);
+    check_rules(&host("10.0.0.1"), &["10.0.0.1"], None);
+    check_rules(&host("*.etcd.test"), &["a.etcd.test"], Some("is not valid for"));
+    check_rules(&host("etcd.test"), &["app.test"], Some("is not valid for etcd.test"));
+}
+
+#[test]
+fn a_dialler_applies_the_allowed_hosts_to_the_listener() {
+    let ca = Ca::new("CA");
+    let rules = PeerRules { hostnames: vec!["etcd.test".to_owned()], ..PeerRules::default() };
+    let a = peer_with(&ca, HOSTS, rules);
+    let b = peer(&ca, HOSTS);
+    let _connection = a.node.dial(&b.node.address);
+    reports(&a.node, "is not valid for etcd.test");
 }
 
 #[test]

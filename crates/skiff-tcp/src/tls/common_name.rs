@@ -2,8 +2,11 @@
 
 use x509_parser::{asn1_rs::Tag, parse_x509_certificate};
 
-/// `None` if the subject has no common name, or one that is not text.
-pub(super) fn of(certificate: &[u8]) -> Option<String> {
+/// `None` if the subject has no common name, or one that is not text. Internal: it is not part of the
+/// API.
+#[doc(hidden)]
+#[must_use]
+pub fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     // etcd also takes the last of several.
     let name = certificate.subject().iter_common_name().last()?;
