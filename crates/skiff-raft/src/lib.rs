@@ -54,7 +54,7 @@ pub use skiff_replica::{
 };
 #[doc(hidden)]
 pub use skiff_replica::{
-    Environment, RESTART_REJECTIONS, StartError as ReplicaStartError, Step, check_machine,
+    Environment, Lineage, RESTART_REJECTIONS, StartError as ReplicaStartError, Step, check_machine,
 };
 // The compiler ignores `deprecated` on a re-export, so the former names are only left out of the
 // documentation. The glossary gives their successors.

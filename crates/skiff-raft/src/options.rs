@@ -155,6 +155,10 @@ pub struct Options {
     pub max_connections: Option<usize>,
     /// See `Builder::startup_delay`.
     pub(crate) startup_delay: Option<Duration>,
+    /// See `Builder::imported_state`.
+    pub(crate) imported_state: Option<std::num::NonZeroU64>,
+    /// See `Builder::members_before_import`.
+    pub(crate) members_before_import: Vec<String>,
     /// See [`Builder::tls`](crate::Builder::tls).
     #[cfg(feature = "tls")]
     pub tls: Option<crate::Tls>,
@@ -223,6 +227,8 @@ impl Default for Options {
             // The TCP transport's own limit applies.
             max_connections: None,
             startup_delay: None,
+            imported_state: None,
+            members_before_import: Vec::new(),
             #[cfg(feature = "tls")]
             tls: None,
         }

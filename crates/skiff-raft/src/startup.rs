@@ -26,9 +26,9 @@ use std::{
 };
 
 use skiff_replica::{
-    Admission, Index, Input, Lineage, Notice, Opened, Outcome, Policy, Refused, Replica, Settings,
-    Standing, Start, Term,
-    core::{Membership, NodeId},
+    Admission, Index, Input, InstanceId, Lineage, Notice, Opened, Outcome, Policy, Refused,
+    Replica, Settings, Standing, Start, Term,
+    core::{Membership, Node, NodeId},
     storage::{
         MemoryPersistence, OnLostData, Opening, Persistence, SnapshotInfo, Store, StoreError,
         Successor,
@@ -237,6 +237,8 @@ impl Startup {
         // All others use a system clock that also counts a suspension of the computer, which a
         // lease must not outlast.
         let clock = placement.start_clock(is_real_time);
+        let former_members =
+            former_members.or_else(|| members_before_import(&options, &start, &settings));
         // The replica can still refuse the stored data. The transport must then stop listening.
         let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
             .inspect_err(|_| transport.shutdown())
@@ -308,6 +310,11 @@ impl Startup {
         {
             settings.instance_seed = Lineage::initial(admission, settings.instance_seed).0;
         }
+        if options.imported_state.is_some() {
+            let mut source = Lineage::of(Lineage::IMPORT_SOURCE);
+            source.admission = options.admission.unwrap_or(Admission::Open);
+            settings.instance_seed = source.restored(settings.instance_seed).0;
+        }
         settings.lone = self.transport.is_none()
             && options.listen.is_none()
             && self.persistence.is_none()
@@ -341,6 +348,28 @@ impl Startup {
         }
         Ok(loaded)
     }
+}
+
+/// The former members of a cluster that began, or is about to begin, with an import. Only their
+/// addresses are known.
+fn members_before_import(
+    options: &Options,
+    start: &Start,
+    settings: &Settings,
+) -> Option<Box<Membership>> {
+    let instance = start.identity.instance.unwrap_or(InstanceId(settings.instance_seed));
+    if options.members_before_import.is_empty() || !Lineage::of(instance).is_import() {
+        return None;
+    }
+    let mut members = Membership::default();
+    let own =
+        Node { name: start.identity.name.clone(), address: settings.address.clone(), level: 0 };
+    members.nodes.insert(start.identity.node, own);
+    for (number, address) in (1..).zip(&options.members_before_import) {
+        let other = Node { name: String::new(), address: address.clone(), level: 0 };
+        members.nodes.insert(NodeId(number), other);
+    }
+    Some(Box::new(members))
 }
 
 /// An open store, with the contents that a start needs.

@@ -39,6 +39,11 @@ pub struct Lineage {
 }
 
 impl Lineage {
+    /// Data from another program has no instance, and counts as a backup of this one. Instances that
+    /// began with an import can so recognise each other. Internal; not a stable API.
+    #[doc(hidden)]
+    pub const IMPORT_SOURCE: InstanceId = InstanceId(0x3d9e_52b7_c418_6fa3_81f6_0b2c_e75d_94a0);
+
     /// Reads the properties of an instance.
     #[must_use]
     pub const fn of(InstanceId(id): InstanceId) -> Self {
@@ -109,6 +114,14 @@ impl Lineage {
     #[must_use]
     pub const fn is_initial(self) -> bool {
         self.generation == 0
+    }
+
+    /// Whether this instance began with data from another program, or was recovered from one that did.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_import(self) -> bool {
+        !self.is_initial() && self.is_restored_from(Self::of(Self::IMPORT_SOURCE))
     }
 
     fn id(self, random: u128) -> InstanceId {
@@ -193,6 +206,15 @@ mod tests {
         assert!(!Lineage::of(old).continues(Lineage::of(new)));
         let restored = Lineage::of(old).restored(RANDOM[1]);
         assert_eq!(owner(restored, heir_of(NodeId(7), old, restored)), old);
+    }
+
+    #[test]
+    fn separate_imports_compete_and_supersede_nothing() {
+        let source = Lineage::of(Lineage::IMPORT_SOURCE);
+        let [one, other] = RANDOM.map(|random| Lineage::of(source.restored(random)));
+        assert!(one.is_import() && Lineage::of(one.recovered(1)).is_import());
+        assert!(one.competes_with(other) && !one.supersedes(other));
+        assert!(!Lineage::of(Lineage::of(InstanceId(RANDOM[0])).restored(RANDOM[1])).is_import());
     }
 
     #[test]

@@ -107,6 +107,10 @@ pub struct Policy {
     /// member without a leader first campaigns, if that is less than the election timeout. Internal.
     #[doc(hidden)]
     pub startup_delay: Option<u64>,
+    /// A hash of the state machine's initial state, if that was imported. The node then creates a
+    /// cluster only with peers that have the same hash. Internal.
+    #[doc(hidden)]
+    pub imported_state: Option<std::num::NonZeroU64>,
     classify: Option<fn(&Bytes) -> CommandClass>,
     is_extended: Option<fn(&Bytes) -> bool>,
 }

@@ -355,6 +355,14 @@ pub enum Waiting {
         /// The names that only this node lists.
         only_here: Vec<String>,
     },
+    /// A peer has imported other data for the new cluster than this node, or only one of them has.
+    #[non_exhaustive]
+    OtherImport {
+        /// The peer's name.
+        name: String,
+        /// The peer's address.
+        address: String,
+    },
     /// Corrupt log entries have yet to be repaired from peers.
     Entries {
         /// The first missing index.
@@ -447,6 +455,11 @@ impl fmt::Display for Waiting {
                 "this node has no data and bootstrapping is forbidden: check that its volume is \
                  mounted, or add it to a running cluster with `skiff member add`. A new cluster \
                  needs `skiff init` first, on a new directory",
+            ),
+            Self::OtherImport { name, address } => write!(
+                f,
+                "`{name}` at {address} and this node do not start from the same data, so they create \
+                 no cluster: stop all members, and restore one snapshot into a new directory on each"
             ),
             Self::OwnList => f.write_str("this node's peer list is not closed yet"),
             Self::Address { address } => write!(f, "no response from {address}"),

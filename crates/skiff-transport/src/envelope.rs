@@ -226,6 +226,9 @@ pub struct Profile {
     /// The sender's store refuses writes for another reason than a lack of space. Internal.
     #[doc(hidden)]
     pub store_blocked: bool,
+    /// A hash of the state that the sender has imported for a new cluster. Internal.
+    #[doc(hidden)]
+    pub imported_state: Option<std::num::NonZeroU64>,
 }
 
 /// How well a node could serve as the leader, from worst to best.

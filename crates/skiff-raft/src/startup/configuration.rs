@@ -42,6 +42,7 @@ pub(super) fn configure(
     // that delay well below a heartbeat interval, however short that is.
     policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
     policy.startup_delay = options.startup_delay.map(nanos);
+    policy.imported_state = options.imported_state;
     policy.admission = options.admission;
     policy.lease_drift_ppm = options.lease_drift_ppm();
     policy.priority = options.priority;

@@ -22,6 +22,7 @@ mod examples;
 mod frames;
 mod full;
 mod groups;
+mod imports;
 mod in_process;
 mod isolation;
 mod machine_faults;

@@ -6,6 +6,9 @@
 //! for an election timeout, which gives an unlisted member time to connect, the node with the
 //! lowest name creates the cluster. In every other case all nodes wait, without a timeout.
 //!
+//! The creator's state becomes that of all members. Nodes that have imported a state therefore also
+//! require equal imports, or the writes that only one of them has would be lost.
+//!
 //! A node's *peer list* has the addresses that the user gave it, and is *closed* once the user
 //! declares it complete, or while nothing has been added for some time. Each new node sends its
 //! list in its *hello*, the handshake message that it repeats on every connection. A hello names an
@@ -15,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use skiff_core::{Instant, Node, NodeId};
-use skiff_transport::{Hello, Listed};
+use skiff_transport::{Fitness, Hello, Listed, Profile};
 
 use crate::{
     event::Event,
@@ -48,6 +51,8 @@ pub(crate) struct Survey {
     pub(super) unresolved: Vec<String>,
     /// The list will not grow.
     pub(super) is_closed: bool,
+    /// No peer has, or may have, another import than this node.
+    pub(super) has_equal_imports: bool,
     pub(super) waits: Vec<Waiting>,
     /// The first members, if all agree and this node is the one to create the cluster.
     pub(super) members: Option<Vec<(NodeId, Node)>>,
@@ -124,12 +129,13 @@ impl Agreement {
             list: BTreeSet::from([myself.clone()]),
             unresolved: Vec::new(),
             is_closed,
+            has_equal_imports: true,
             waits: rejoins.into_iter().collect(),
             members: None,
         };
         // The comparison needs the resolved list, and finds the members to remember.
         survey.resolve(links);
-        survey.compare(links);
+        survey.compare(links, local);
         self.remember_members(links, &mut survey.waits);
         // A cluster that is created now would lack the peers that are added a moment later.
         if !survey.is_closed && survey.has_peers() {
@@ -228,7 +234,7 @@ impl Survey {
     ///
     /// Each peer adds at most one obstacle. A peer that belongs or belonged to a cluster proves
     /// that the cluster exists, whatever its list says.
-    fn compare(&mut self, links: &Links) {
+    fn compare(&mut self, links: &Links, local: &Local) {
         for (link, peer) in links.peers() {
             let hello = &peer.hello;
             let name = hello.name.clone();
@@ -239,6 +245,9 @@ impl Survey {
                 self.waits.push(Waiting::Admission { name, address, instance, reason });
             } else if let Some(instance) = peer.instance() {
                 self.waits.push(Waiting::PeerReturns { name, address, instance });
+            } else if let Some(wait) = other_import(links.profile(link), hello, &address, local) {
+                self.has_equal_imports = false;
+                self.waits.push(wait);
             } else if let Some(wait) = self.differs(peer, address) {
                 self.waits.push(wait);
             } else if !hello.unresolved.is_empty() {
@@ -289,6 +298,19 @@ impl Survey {
         });
         others.chain([(local.id(), local.as_member())]).collect()
     }
+}
+
+/// Reports a new peer that has another import than this node, or has not said yet which it has.
+fn other_import(profile: Profile, hello: &Hello, address: &str, local: &Local) -> Option<Waiting> {
+    if profile.imported_state == local.policy.imported_state {
+        return None;
+    }
+    let name = hello.name.clone();
+    // The profile follows the first hello.
+    if profile.fitness == Fitness::Unknown {
+        return Some(Waiting::PeerList { name });
+    }
+    Some(Waiting::OtherImport { name, address: address.to_owned() })
 }
 
 /// Whether `wait` is about the member with this name or address.

@@ -155,10 +155,13 @@ impl Joining {
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
         let Step::Capture { is_creator } = self.step else { return Ok(()) };
+        // The founders have compared their imports. Equal ones may still be encoded differently.
+        let has_equal_import =
+            local.policy.imported_state.is_some() && self.genesis.membership.contains(local.id());
         if is_creator {
             let failed = |reason| ReplicaError::MachineState { action: "give", reason };
             self.genesis.content = result.map_err(failed)?;
-        } else if result.is_ok_and(|own| own != self.genesis.content) {
+        } else if !has_equal_import && result.is_ok_and(|own| own != self.genesis.content) {
             local.emit(Event::MachineReplaced { instance: InstanceId(self.genesis.instance) });
         }
         self.step = Step::SaveSnapshot;

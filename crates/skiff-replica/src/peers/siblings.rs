@@ -16,7 +16,8 @@
 //! A copy for tests has a sibling's lineage too, and any node can claim a name. So a sibling counts
 //! only if this node has dialled it, at the address that it advertises, and if both have the names
 //! of former members. An address of the user's peer list qualifies too, for a cluster that was
-//! restored on other machines.
+//! restored on other machines. An import from another program records no former members. Its node
+//! may be given their addresses, and a sibling at a dialled address then counts under any name.
 //!
 //! An address is probed until a member or another cluster has it, or until the cluster has its
 //! former size.
@@ -174,8 +175,8 @@ impl Peers {
         let is_sibling = hello.standing == Standing::Member
             && theirs != ours
             && Lineage::of(ours).competes_with(Lineage::of(theirs));
-        let is_in_place = hello.address == address
-            && self.siblings.former.iter().any(|node| node.name == hello.name);
+        let is_former = self.siblings.former.iter().any(|node| node.name == hello.name);
+        let is_in_place = hello.address == address && (is_former || Lineage::of(ours).is_import());
         if !is_sibling || !is_in_place {
             return;
         }

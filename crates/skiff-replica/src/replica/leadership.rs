@@ -110,6 +110,7 @@ impl Replica {
         if let Some(member) = member {
             member.describe_digests(&mut profile, local.now);
         }
+        profile.imported_state = policy.imported_state;
         profile.store_blocked = self.cx.space().is_blocked();
         profile.compares_on_request = local.settings.compare_every.is_none();
         profile.fitness = match &self.phase {

@@ -204,6 +204,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 digest_cost: it.digest_cost,
                 compares_on_request: it.compares_on_request,
                 store_blocked: it.store_blocked,
+                imported_state: it.imported_state.try_into().ok(),
             }));
         }
         body::RESULTS => return results(part).map(|it| Body::Results(Box::new(it))),

@@ -371,6 +371,7 @@ fn profile(it: &Profile) -> pb::Profile {
         digest_cost,
         compares_on_request,
         store_blocked,
+        imported_state,
     } = *it;
     let fitness = match fitness {
         Fitness::Unknown => 0,
@@ -393,6 +394,7 @@ fn profile(it: &Profile) -> pb::Profile {
         digest_cost,
         compares_on_request,
         store_blocked,
+        imported_state: imported_state.map_or(0, u64::from),
     }
 }
 

@@ -307,6 +307,9 @@ pub struct Profile {
     /// The sender's store refuses writes for another reason than a lack of space.
     #[prost(bool, tag = "10")]
     pub store_blocked: bool,
+    /// A hash of the state that a fresh sender has imported for a new cluster. Zero if it has none.
+    #[prost(fixed64, tag = "11")]
+    pub imported_state: u64,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

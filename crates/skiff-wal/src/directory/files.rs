@@ -123,7 +123,13 @@ const FIXED_NAMES: [&str; 5] =
 
 /// Whether the file is Skiff's, but holds no data of the current node.
 fn is_auxiliary(name: &str) -> bool {
-    name == LOCK || name == start_space::NAME || name.starts_with(QUARANTINE) || is_reserve(name)
+    /// The server's etcd mode keeps etcd's files, and a file that stops etcd, under these names.
+    const ETCD_NAMES: [&str; 3] = ["member", "member.importing", "member.imported"];
+    name == LOCK
+        || name == start_space::NAME
+        || name.starts_with(QUARANTINE)
+        || is_reserve(name)
+        || ETCD_NAMES.contains(&name)
 }
 
 /// Whether the file belongs to the current node: to Skiff or to the state machine. The lock file

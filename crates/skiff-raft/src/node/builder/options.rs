@@ -206,6 +206,23 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Declares that the state machine starts with another program's data, which has this hash. The
+    /// node creates a cluster only with peers that have the same. Internal; not a stable API.
+    #[doc(hidden)]
+    pub const fn imported_state(mut self, hash: std::num::NonZeroU64) -> Self {
+        self.options.imported_state = Some(hash);
+        self
+    }
+
+    /// Gives the addresses of the other members that the imported data had. If this node's cluster
+    /// began with an import, the node is unready while a separate import runs at one of them.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn members_before_import(mut self, addresses: Vec<String>) -> Self {
+        self.options.members_before_import = addresses;
+        self
+    }
+
     /// Limits the time for which new nodes must agree before they create a cluster, and the wait for
     /// a node's first election. Both are otherwise an election timeout. Internal; not a stable API.
     #[doc(hidden)]

@@ -426,6 +426,7 @@ fn any_profile() -> impl Strategy<Value = Body> {
         it.digest_cost = digest_cost;
         it.compares_on_request = compare_after.is_none();
         it.store_blocked = feed.is_none();
+        it.imported_state = digest_cost.try_into().ok();
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)
     })
