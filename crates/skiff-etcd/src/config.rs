@@ -93,6 +93,15 @@ pub struct Config {
     /// Internal: the scheme of the peer URLs in the member list, instead of `skiff`.
     #[doc(hidden)]
     pub peer_scheme: Option<Scheme>,
+    /// Internal: a token ends this long after its login, even while it is in use.
+    #[doc(hidden)]
+    pub token_lifetime: Option<Duration>,
+    /// Internal: the interval of automatic compaction, instead of one that follows from the retention.
+    #[doc(hidden)]
+    pub compaction_interval: Option<Duration>,
+    /// Internal: the peer port admits every peer certificate of an outside CA.
+    #[doc(hidden)]
+    pub trusts_whole_peer_ca: bool,
 }
 
 /// The format of the file that `etcdctl snapshot save` writes. `skiff restore` reads both.
@@ -164,6 +173,9 @@ impl Config {
             endpoints: Vec::new(),
             tls_policy: TlsPolicy::UNRESTRICTED,
             peer_scheme: None,
+            token_lifetime: None,
+            compaction_interval: None,
+            trusts_whole_peer_ca: false,
             limits: Limits {
                 calls: 65_536,
                 health_watches: 16_384,
@@ -245,6 +257,10 @@ impl Config {
             "max-txn-ops is 0; give a positive number, such as 128".to_owned()
         } else if self.token_ttl < Duration::from_secs(1) {
             format!("the etcd token TTL is {:?}; it must be at least 1 s", self.token_ttl)
+        } else if self.token_lifetime.is_some_and(|time| time < Duration::from_secs(1)) {
+            "the etcd token lifetime must be at least 1 s".to_owned()
+        } else if self.compaction_interval.is_some_and(|time| time < Duration::from_secs(1)) {
+            "the etcd compaction interval must be at least 1 s".to_owned()
         } else if self.restore_bump > RESTORE_BUMP_MAX {
             format!(
                 "the etcd restore bump is {}; the limit is {RESTORE_BUMP_MAX}",

@@ -181,8 +181,14 @@ const fn describe(rejection: Rejection) -> (Code, &'static str) {
             (FailedPrecondition, "etcdserver: permission is not granted to the role")
         }
         Rejection::InvalidAuthChange => (InvalidArgument, "etcdserver: invalid auth management"),
+        Rejection::MemberNotFound => (Code::NotFound, "etcdserver: member not found"),
+        Rejection::PeerUrlExists => (FailedPrecondition, "etcdserver: Peer URLs already exists"),
         // The remaining limits are Skiff's own. The texts repeat the values from `store/auth.rs`,
-        // `Store::work_limit` and `store/alarms.rs`.
+        // `Store::work_limit`, `store/alarms.rs` and `store/reservations.rs`.
+        Rejection::TooManyReservations => (
+            ResourceExhausted,
+            "skiff: 16 members were added but have not started; start or remove some",
+        ),
         Rejection::AuthTooLarge => (
             ResourceExhausted,
             "skiff: a name is limited to 1 KiB, and all users and roles to 16 MiB",

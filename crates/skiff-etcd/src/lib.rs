@@ -16,14 +16,17 @@ mod store;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-#[doc(hidden)]
-pub use self::config::{Endpoint, Scheme, TlsPolicy, TlsVersion};
 pub use self::{
     config::{Config, ConfigError, Limits, Retention, SnapshotFormat},
     migration::{Export, Import, ImportError},
     server::{Probe, Server},
     snapshot_file::SnapshotFile,
     store::{Store, Summary},
+};
+#[doc(hidden)]
+pub use self::{
+    config::{Endpoint, Scheme, TlsPolicy, TlsVersion},
+    migration::{DirectoryError, DirectoryImport, FormerMember, WalSummary},
 };
 
 const LOG_TARGET: &str = "skiff::etcd";

@@ -7,16 +7,26 @@
 //! | `lease`, `authUsers`, `authRoles` | A message for each, by ID or name |
 //! | `auth` | Whether authentication is enabled, and its revision |
 //! | `alarm` | A message for each, as the key |
+//! | `members` | A JSON object for each, by ID |
+//!
+//! `directory` reads such a database from etcd's data directory, and checks it against the `wal`.
 
 mod bolt;
+mod directory;
 mod export;
 mod import;
+mod wal;
 
 use std::io;
 
 use thiserror::Error;
 
-pub use self::{export::Export, import::Import};
+pub use self::{
+    directory::{DirectoryError, DirectoryImport, FormerMember},
+    export::Export,
+    import::Import,
+    wal::WalSummary,
+};
 
 /// The rows of `meta` that hold a compacted revision. The second may be ahead.
 const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];

@@ -10,7 +10,6 @@ mod batched;
 mod buffer;
 mod calls;
 mod client_urls;
-mod common_name;
 mod connection;
 mod data_frames;
 mod frames;
@@ -205,6 +204,9 @@ impl Server {
             max_request_bytes: self.config.max_request_bytes,
             max_txn_ops: self.config.max_txn_ops,
             token_ttl: self.config.token_ttl,
+            token_lifetime: self.config.token_lifetime,
+            compaction_interval: self.config.compaction_interval,
+            trusts_whole_peer_ca: self.config.trusts_whole_peer_ca,
             snapshot_format: self.config.snapshot_format,
         };
         // A client certificate that names a cluster must name this one.

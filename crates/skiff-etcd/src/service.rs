@@ -15,6 +15,7 @@ mod download;
 mod duties;
 mod grpc_health;
 mod health;
+mod invitations;
 mod json;
 mod kv;
 mod lease;
@@ -25,6 +26,7 @@ pub(crate) mod method;
 mod output;
 mod reads;
 mod responses;
+mod roster;
 mod telemetry;
 mod watch;
 mod woken;
@@ -170,7 +172,7 @@ impl Service {
             resources: Resources::new(),
             calls: Arc::new(Semaphore::new(settings.calls_max)),
             downloads: Arc::new(Semaphore::new(download::SNAPSHOTS_MAX)),
-            tokens: Tokens::new(settings.token_ttl),
+            tokens: Tokens::new(settings.token_ttl, settings.token_lifetime),
             passwords: Passwords::new(),
             metrics: CallMetrics::new(),
             settings,
@@ -330,6 +332,10 @@ impl Service {
             Method::LeaseTimeToLive => self.time_to_live(user, decode(request)?, output).await,
             Method::LeaseLeases => self.leases(user, output).await,
             Method::MemberList => output.one(self.list_members(decode(request)?).await?).await,
+            Method::MemberAdd => output.one(self.add_member(user, decode(request)?).await?).await,
+            Method::MemberPromote => {
+                output.one(self.promote_member(user, decode(request)?).await?).await
+            }
             Method::MemberRemove => {
                 output.one(self.remove_member(user, decode(request)?).await?).await
             }

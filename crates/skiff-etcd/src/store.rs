@@ -58,6 +58,7 @@ mod leases;
 mod loader;
 mod plan;
 mod record;
+mod reservations;
 mod snapshot;
 mod summary;
 pub(crate) mod validate;
@@ -67,7 +68,7 @@ use std::{fmt, sync::Arc};
 use imbl::OrdMap;
 
 pub use self::summary::Summary;
-use self::{alarms::Alarms, keyspace::Keyspace, leases::Leases};
+use self::{alarms::Alarms, keyspace::Keyspace, leases::Leases, reservations::Reservations};
 pub(crate) use self::{
     apply::RESTORE_BUMP_MAX,
     auth::{Action, Auth, ROOT},
@@ -76,7 +77,7 @@ pub(crate) use self::{
     plan::{Plan, Work},
     record::Record,
 };
-use crate::proto::{AlarmType, PutRequest, Rejection, Sweep};
+use crate::proto::{AlarmType, PutRequest, Rejection, Reservation, Sweep};
 
 const SECOND: u64 = 1_000_000_000;
 /// The quota until a node has published one.
@@ -107,6 +108,7 @@ pub struct Store {
     cluster_id: u64,
     /// The URLs at which clients reach each member, by the member's name.
     client_urls: OrdMap<String, Vec<String>>,
+    reservations: Reservations,
 }
 
 impl Store {
@@ -126,6 +128,7 @@ impl Store {
             quota: 0,
             cluster_id: 0,
             client_urls: OrdMap::new(),
+            reservations: Reservations::default(),
         }
     }
 
@@ -177,6 +180,10 @@ impl Store {
 
     pub(crate) fn client_urls(&self, name: &str) -> &[String] {
         self.client_urls.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+        self.reservations.iter()
     }
 
     /// The number of keys that one request may examine: a million, and the store four times.

@@ -5,6 +5,7 @@ pub mod bbolt;
 pub mod config;
 mod directory;
 pub mod etcd;
+pub mod etcd_wal;
 pub mod frames;
 pub mod handshake;
 pub mod identity;
@@ -44,6 +45,7 @@ pub const TARGETS: &[Target] = targets! {
     bbolt: (8 << 20, 1_000),
     config: (16 << 20, 10_000),
     etcd: (32 << 20, 10_000),
+    etcd_wal: (64 << 10, 100),
     frames: (8 << 20, 1_000),
     handshake: (8 << 10, 0),
     identity: (2 << 20, 1_000),

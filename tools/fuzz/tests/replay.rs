@@ -139,7 +139,7 @@ macro_rules! replays {
 }
 
 replays! {
-    bbolt config etcd frames handshake identity kv log_bytes log_damage payload pem replica snapshot step wire
+    bbolt config etcd etcd_wal frames handshake identity kv log_bytes log_damage payload pem replica snapshot step wire
 }
 
 #[test]

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 use crc32c::Crc32cWriter;
 use prost::Message;
 use skiff::{
-    Index, InstanceId, Sessions, Snapshots, Term,
+    Index, Lineage, Sessions, Snapshots, Term,
     core::Position,
     disk::backup::BackupEncoder,
     storage::{SnapshotInfo, SnapshotMeta},
@@ -25,7 +25,6 @@ use super::{
 use crate::{
     Store,
     proto::{AlarmMember, AlarmType, KeyValue, Secrets, StoredAuth, StoredLease, User},
-    secrets::random,
     snapshot_file::{BLOCK, Trailer},
     store::{Loader, ROOT},
 };
@@ -143,7 +142,7 @@ impl Import {
         let size = content(&mut measured)?;
         let checksum = measured.crc32c();
         let meta = SnapshotMeta {
-            instance: InstanceId(u128::from_le_bytes(random()?)),
+            instance: Lineage::IMPORT_SOURCE,
             // A snapshot at index 1 would count as a cluster's initial state, which is not sent to
             // new members in chunks.
             position: Position { term: Term(1), index: Index(2) },

@@ -600,6 +600,27 @@ pub struct MemberListRequest {
     #[prost(bool, tag = "1")]
     pub linearizable: bool,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberAddRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub peer_ur_ls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub is_learner: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberAddResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub member: ::core::option::Option<Member>,
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<Member>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberPromoteRequest {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberRemoveRequest {
     #[prost(uint64, tag = "1")]
@@ -639,6 +660,9 @@ pub struct StatusResponse {
     pub db_size_in_use: i64,
     #[prost(bool, tag = "10")]
     pub is_learner: bool,
+    /// From etcd 3.6 on.
+    #[prost(int64, tag = "12")]
+    pub db_size_quota: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlarmRequest {
@@ -1001,7 +1025,10 @@ pub struct Command {
     /// Required while authentication is enabled, except for a tick.
     #[prost(message, optional, tag = "13")]
     pub user: ::core::option::Option<Principal>,
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "command::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14, 15"
+    )]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -1035,6 +1062,11 @@ pub mod command {
         LargeTxn(super::TxnRequest),
         #[prost(message, tag = "12")]
         Auth(super::AuthChange),
+        /// From here on, the fields need version 2.
+        #[prost(message, tag = "14")]
+        Reserve(super::Reservation),
+        #[prost(message, tag = "15")]
+        ChangeReservation(super::ReservationChange),
     }
 }
 /// The user of a command, as a node has identified it.
@@ -1084,6 +1116,84 @@ pub mod auth_change {
         GrantPermission(super::GrantPermissionRequest),
         #[prost(message, tag = "12")]
         RevokePermission(super::RevokePermissionRequest),
+    }
+}
+/// A member that MemberAdd has announced before its node exists.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reservation {
+    /// The member's ID in etcd's API.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The address that the leader invites.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_learner: bool,
+    /// A cluster that is restored from a backup ignores the reservations of its predecessor.
+    #[prost(uint64, tag = "5")]
+    pub cluster_id: u64,
+    /// The ID of the admitted node, as 32 hexadecimal digits. Empty until then.
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(bool, tag = "7")]
+    pub is_cancelled: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReservationChange {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(enumeration = "reservation_change::Action", tag = "2")]
+    pub action: i32,
+    /// The node that was admitted.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// `ADMIT` and `FORGET` have no effect in another term. They follow from a leader's membership, which
+    /// is certain to be committed only if that leader's later entries are.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+}
+/// Nested message and enum types in `ReservationChange`.
+pub mod reservation_change {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Action {
+        Cancel = 0,
+        Admit = 1,
+        Forget = 2,
+    }
+    impl Action {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Cancel => "CANCEL",
+                Self::Admit => "ADMIT",
+                Self::Forget => "FORGET",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CANCEL" => Some(Self::Cancel),
+                "ADMIT" => Some(Self::Admit),
+                "FORGET" => Some(Self::Forget),
+                _ => None,
+            }
+        }
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1204,6 +1314,8 @@ pub struct SnapshotHeader {
     pub alarms: ::prost::alloc::vec::Vec<AlarmMember>,
     #[prost(message, optional, tag = "16")]
     pub auth: ::core::option::Option<StoredAuth>,
+    #[prost(message, repeated, tag = "17")]
+    pub reservations: ::prost::alloc::vec::Vec<Reservation>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredAuth {
@@ -1307,6 +1419,9 @@ pub enum Rejection {
     PermissionNotGranted = 32,
     InvalidAuthChange = 33,
     AuthTooLarge = 34,
+    MemberNotFound = 35,
+    PeerUrlExists = 36,
+    TooManyReservations = 37,
 }
 impl Rejection {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1350,6 +1465,9 @@ impl Rejection {
             Self::PermissionNotGranted => "PERMISSION_NOT_GRANTED",
             Self::InvalidAuthChange => "INVALID_AUTH_CHANGE",
             Self::AuthTooLarge => "AUTH_TOO_LARGE",
+            Self::MemberNotFound => "MEMBER_NOT_FOUND",
+            Self::PeerUrlExists => "PEER_URL_EXISTS",
+            Self::TooManyReservations => "TOO_MANY_RESERVATIONS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1390,6 +1508,9 @@ impl Rejection {
             "PERMISSION_NOT_GRANTED" => Some(Self::PermissionNotGranted),
             "INVALID_AUTH_CHANGE" => Some(Self::InvalidAuthChange),
             "AUTH_TOO_LARGE" => Some(Self::AuthTooLarge),
+            "MEMBER_NOT_FOUND" => Some(Self::MemberNotFound),
+            "PEER_URL_EXISTS" => Some(Self::PeerUrlExists),
+            "TOO_MANY_RESERVATIONS" => Some(Self::TooManyReservations),
             _ => None,
         }
     }

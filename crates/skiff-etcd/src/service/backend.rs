@@ -11,7 +11,7 @@ use tokio::{
 use tonic::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{User, call_metrics::described_counter};
+use super::{User, call_metrics::described_counter, roster::Roster};
 use crate::{
     Store,
     error::Error,
@@ -92,6 +92,12 @@ impl Backend {
     /// The header of a response that reads no keys.
     pub(crate) async fn local_header(&self) -> Result<Option<ResponseHeader>, Error> {
         Ok(self.header(self.local().await?.revision()))
+    }
+
+    /// The node's current membership, with the reservations in `store`.
+    pub(super) async fn roster(&self, store: Store) -> Roster {
+        let cluster_id = self.node.instance().map_or(0, |instance| short_id(instance.0));
+        Roster { store, status: self.node.status().await, cluster_id }
     }
 
     pub(crate) fn timeout(&self) -> Duration {

@@ -1,4 +1,5 @@
-//! The commands that a node proposes by itself: its settings, and automatic compaction.
+//! The commands that a node proposes by itself: its settings, and automatic compaction. It also runs
+//! the leader's `invitations`.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -8,7 +9,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::backend::{Backend, Ids, short_id};
+use super::{
+    backend::{Backend, Ids, short_id},
+    invitations,
+};
 use crate::{
     LOG_TARGET, Retention, Scheme, SnapshotFormat,
     error::Error,
@@ -37,6 +41,9 @@ pub(crate) struct Settings {
     pub(crate) max_request_bytes: usize,
     pub(crate) max_txn_ops: usize,
     pub(crate) token_ttl: Duration,
+    pub(crate) token_lifetime: Option<Duration>,
+    pub(crate) compaction_interval: Option<Duration>,
+    pub(crate) trusts_whole_peer_ca: bool,
     pub(crate) snapshot_format: SnapshotFormat,
 }
 
@@ -45,9 +52,9 @@ pub(super) async fn run(backend: &Backend, settings: &Settings) {
     let mut client_urls = settings.client_urls.clone();
     backend.open(publish(backend, settings).await);
     // The leader's quota applies, so each new leader publishes its own.
-    let as_leader = backend.node.while_leader(|_| async {
+    let as_leader = backend.node.while_leader(|leadership| async move {
         publish(backend, settings).await;
-        std::future::pending::<()>().await;
+        invitations::run(backend, leadership.token).await
     });
     let on_new_urls = async {
         while client_urls.changed().await.is_ok() {
@@ -57,7 +64,7 @@ pub(super) async fn run(backend: &Backend, settings: &Settings) {
     tokio::select! {
         _ = as_leader => {}
         () = on_new_urls => {}
-        () = compact(backend, settings.retention) => {}
+        () = compact(backend, settings) => {}
     }
 }
 
@@ -102,21 +109,23 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
             tracing::warn!(target: LOG_TARGET, revision, "raised the revision of the restored store");
         }
     }
-    Ok(Ids { cluster, member: short_id(node.node_id().0) })
+    let roster = backend.roster(store).await;
+    let member = roster.own().map_or_else(|| short_id(node.node_id().0), |own| roster.id_of(own));
+    Ok(Ids { cluster, member })
 }
 
 /// Compacts while this node leads. Every node records the age of revisions, so that a change of
 /// leader does not postpone compaction.
-async fn compact(backend: &Backend, retention: Option<Retention>) {
-    let Some(retention) = retention else { return std::future::pending().await };
+async fn compact(backend: &Backend, settings: &Settings) {
+    let Some(retention) = settings.retention else { return std::future::pending().await };
+    let interval = settings.compaction_interval.unwrap_or(match retention {
+        Retention::Age(age) => CHECK_INTERVAL.max(age / 100),
+        Retention::Revisions(_) => CHECK_INTERVAL,
+    });
     let mut samples = VecDeque::new();
     let mut old_enough = 0;
     loop {
-        sleep(match retention {
-            Retention::Age(age) => CHECK_INTERVAL.max(age / 100),
-            Retention::Revisions(_) => CHECK_INTERVAL,
-        })
-        .await;
+        sleep(interval).await;
         let Ok(store) = backend.local().await else { continue };
         let current = store.revision();
         let compacted = store.compacted();

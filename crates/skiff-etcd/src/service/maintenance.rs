@@ -2,13 +2,14 @@
 
 use skiff::tls::Role;
 
-use super::{Caller, Service, User, members::member_id};
+use super::{Caller, Service, User};
 use crate::{
     error::Error,
     proto::{
         AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest, HashKvResponse,
         HashResponse, HeaderResponse, StatusResponse, alarm_request::AlarmAction, command::Kind,
     },
+    store::DEFAULT_QUOTA,
 };
 
 /// The etcd release whose behaviour is implemented. Clients choose features by it.
@@ -16,8 +17,9 @@ pub(crate) const VERSION: &str = "3.5.30";
 
 impl Service {
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
-        let store = self.backend.local().await?;
-        let status = self.backend.node.status().await;
+        let roster = self.backend.roster(self.backend.local().await?).await;
+        let store = &roster.store;
+        let status = &roster.status;
         let leader = status.members.iter().find(|one| Some(&one.name) == status.leader.as_ref());
         let describe = |alarm: &AlarmMember| {
             format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name())
@@ -31,7 +33,8 @@ impl Service {
             version: VERSION.to_owned(),
             db_size: size,
             db_size_in_use: size,
-            leader: leader.map_or(0, member_id),
+            db_size_quota: store.quota().unwrap_or(DEFAULT_QUOTA).try_into().unwrap_or(i64::MAX),
+            leader: leader.map_or(0, |leader| roster.id_of(leader)),
             raft_index: status.committed,
             raft_term: status.term,
             raft_applied_index: status.applied,

@@ -72,6 +72,8 @@ methods! {
     }
     "etcdserverpb.Cluster" {
         MemberList "/cluster/member/list" MemberListRequest MembersResponse Read User,
+        MemberAdd "/cluster/member/add" MemberAddRequest MemberAddResponse Admin Root,
+        MemberPromote "/cluster/member/promote" MemberPromoteRequest MembersResponse Admin Root,
         MemberRemove "/cluster/member/remove" MemberRemoveRequest MembersResponse Admin Root,
     }
     "etcdserverpb.Maintenance" {
@@ -141,7 +143,8 @@ impl Method {
 /// Explains why nothing is served at a gRPC or gateway path. `None` if etcd has no such path
 /// either.
 pub(crate) fn explain_unsupported(path: &str) -> Option<&'static str> {
-    const MEMBERS: &str = "skiff: members are added and changed with `skiff member`";
+    const MEMBERS: &str =
+        "skiff: MemberUpdate is not supported; restart the member with its new peer address";
     const DOWNGRADE: &str = "skiff: Downgrade is not supported";
     const PEERS: &str = "skiff: etcd's peer protocol is not supported";
     let reasons = [

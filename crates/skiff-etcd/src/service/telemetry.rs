@@ -8,7 +8,7 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use skiff::{Address, Condition, Impact, Role, Status};
 use tokio::time::sleep;
 
-use super::{Backend, Settings, VERSION, call_metrics::described_counter, members::member_id};
+use super::{Backend, Settings, VERSION, call_metrics::described_counter, roster::Roster};
 use crate::{Store, proto::AlarmType, store::DEFAULT_QUOTA};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -39,8 +39,6 @@ async fn count_leaders(backend: &Backend) {
 }
 
 async fn follow_node(backend: &Backend) {
-    const FAILURES: &str = "etcd_network_peer_sent_failures_total";
-    describe_counter!(FAILURES, "Seconds in which a member was disconnected");
     loop {
         let status = backend.node.status().await;
         set("etcd_server_has_leader", "1 if a leader is known", status.leader.is_some());
@@ -53,13 +51,19 @@ async fn follow_node(backend: &Backend) {
             describe_gauge!("etcd_server_id", "1, with the member ID as a label");
             gauge!("etcd_server_id", "server_id" => format!("{:x}", backend.ids().member)).set(1);
         }
-        for member in status.members.iter().filter(|member| member.node != status.node) {
-            let mut connected = status.peers.iter().filter(|peer| peer.connected);
-            let is_down = !connected.any(|peer| peer.id.as_ref() == Some(&member.name));
-            counter!(FAILURES, "To" => format!("{:x}", member_id(member)))
-                .increment(is_down.into());
-        }
         sleep(INTERVAL).await;
+    }
+}
+
+/// Called once in each `INTERVAL`.
+fn count_disconnections(roster: &Roster) {
+    const FAILURES: &str = "etcd_network_peer_sent_failures_total";
+    describe_counter!(FAILURES, "Seconds in which a member was disconnected");
+    let status = &roster.status;
+    for member in status.members.iter().filter(|member| member.node != status.node) {
+        let mut connected = status.peers.iter().filter(|peer| peer.connected);
+        let is_down = !connected.any(|peer| peer.id.as_ref() == Some(&member.name));
+        counter!(FAILURES, "To" => format!("{:x}", roster.id_of(member))).increment(is_down.into());
     }
 }
 
@@ -94,8 +98,13 @@ async fn follow_store(backend: &Backend, settings: &Settings) {
                 store.compacted(),
             );
             let mut conditions = conditions(&store, quota);
-            if let Some(protection) = protection(&store, settings) {
-                conditions.extend(open_peer_port(&backend.node.status().await, protection));
+            let roster = backend.roster(store).await;
+            count_disconnections(&roster);
+            if let Some(protection) = protection(&roster.store, settings) {
+                conditions.extend(open_peer_port(&roster.status, protection));
+            }
+            if settings.trusts_whole_peer_ca && roster.store.auth().secrets().is_some() {
+                conditions.push(open_peer_ca());
             }
             backend.node.report("etcd store", conditions);
         }
@@ -129,6 +138,17 @@ fn open_peer_port(status: &Status, protection: &str) -> Option<Condition> {
              `--peer-trusted-ca-file`",
         )
     })
+}
+
+fn open_peer_ca() -> Condition {
+    Condition::new(
+        "etcd-peer-port-open",
+        Impact::Warning,
+        "etcd clients must log in, but any certificate of the peers' CA for servers and clients can \
+         take a backup on the peer port",
+        "name the members' certificates with `--peer-cert-allowed-cn` or \
+         `--peer-cert-allowed-hostname`",
+    )
 }
 
 fn conditions(store: &Store, quota: u64) -> Vec<Condition> {

@@ -52,12 +52,15 @@ impl StateMachine for Store {
     /// not carry its sender's role, so any such client could raise an alarm or change the revision.
     const CLIENT_COMMANDS: bool = false;
 
-    /// Version 1 adds users, roles and large transactions.
-    const VERSION: u32 = 1;
+    /// Version 1 adds users, roles and large transactions. Version 2 adds reservations.
+    const VERSION: u32 = 2;
 
     fn required_version(command: &Command) -> u32 {
-        let is_new = matches!(command.kind, Some(Kind::LargeTxn(_) | Kind::Auth(_)));
-        u32::from(is_new || command.user.is_some())
+        match command.kind {
+            Some(Kind::Reserve(_) | Kind::ChangeReservation(_)) => 2,
+            Some(Kind::LargeTxn(_) | Kind::Auth(_)) => 1,
+            _ => u32::from(command.user.is_some()),
+        }
     }
 
     fn apply(&mut self, command: Command, at: At) -> Outcome {
@@ -160,10 +163,16 @@ impl Store {
         // revocations. The others still run. `Alarm` clears the alarm, and a starting node may need
         // `Auth` or `Publish` before it can serve. A refused `Tick` would leave the timer due, so
         // it would fire again and again. Leases therefore still expire and delete their keys, and
-        // `Renew` lets clients prevent that.
+        // `Renew` lets clients prevent that. The reservations let an operator replace the member.
         if !matches!(
             command,
-            Kind::Auth(_) | Kind::Renew(_) | Kind::Tick(_) | Kind::Alarm(_) | Kind::Publish(_)
+            Kind::Auth(_)
+                | Kind::Renew(_)
+                | Kind::Tick(_)
+                | Kind::Alarm(_)
+                | Kind::Publish(_)
+                | Kind::Reserve(_)
+                | Kind::ChangeReservation(_)
         ) {
             self.check_not_corrupt()?;
         }
@@ -201,6 +210,8 @@ impl Store {
             Kind::Tick(Empty {}) => self.tick(),
             Kind::Alarm(request) => outcome.alarms.extend(self.alarms.apply(&request)?),
             Kind::Publish(publish) => self.publish(publish),
+            Kind::Reserve(reservation) => self.reservations.add(reservation)?,
+            Kind::ChangeReservation(change) => self.reservations.change(change, at.term.0)?,
             Kind::Auth(auth) => {
                 let change = auth.change.ok_or(Rejection::InvalidAuthChange)?;
                 // Readers and copies of the store share the old value, so it is replaced whole.

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use prost::Message;
 use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots};
 
-use super::{Alarms, Auth, History, Keyspace, Leases, Record, Store};
+use super::{Alarms, Auth, History, Keyspace, Leases, Record, Reservations, Store};
 use crate::{
     key_range::KeyRange,
     proto::{ClientUrls, Event, KeyValue, SnapshotHeader, event::EventType},
@@ -43,7 +43,10 @@ impl Snapshots for Store {
     }
 
     fn snapshot_version(&self) -> u32 {
-        // Users and roles need version 1. Until they are used, older members can restore the state.
+        // Older members can restore the state until it uses a newer feature.
+        if self.reservations().next().is_some() {
+            return 2;
+        }
         u32::from(self.auth.changes() > 0)
     }
 
@@ -77,6 +80,7 @@ impl Store {
             members: members.map(|(name, urls)| ClientUrls { name, urls }).collect(),
             alarms: self.alarms.raised(),
             auth: self.auth.to_stored(),
+            reservations: self.reservations().cloned().collect(),
         }
     }
 
@@ -119,6 +123,7 @@ impl Store {
             quota: header.quota,
             cluster_id: header.cluster_id,
             client_urls: header.members.into_iter().map(|one| (one.name, one.urls)).collect(),
+            reservations: Reservations::restore(header.reservations),
             ..Self::new()
         };
         for _ in 0..header.leases {
@@ -251,8 +256,6 @@ mod tests {
             Store { auth: Auth::restore(stored).into(), ..Store::new() }
         };
         let imported = store(true);
-        // A new cluster and its digests carry this version, and older releases accept no other.
-        assert_eq!(Store::VERSION, 1);
         assert_eq!(imported.snapshot_version(), 1);
         assert_eq!(imported.digest(), store(false).digest());
 

@@ -91,7 +91,7 @@ async fn no_call_is_served_without_a_check() {
     for (service, for_users, for_root) in [
         ("KV", "Range RangeStream Put Txn DeleteRange", "Compact"),
         ("Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases", ""),
-        ("Cluster", "MemberList", "MemberRemove"),
+        ("Cluster", "MemberList", "MemberAdd MemberPromote MemberRemove"),
         ("Maintenance", "Alarm Status", "Defragment Hash HashKV Snapshot MoveLeader"),
         ("Auth", "", "AuthStatus AuthEnable AuthDisable UserAdd UserGet UserList UserDelete"),
         ("Auth", "", "UserChangePassword UserGrantRole UserRevokeRole RoleAdd RoleGet RoleList"),

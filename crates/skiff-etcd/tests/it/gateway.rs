@@ -127,7 +127,7 @@ async fn errors_have_a_code_and_the_matching_status() {
         ("/v3/kv/lease/revoke", r#"{"ID":1}"#, 404, 5, "etcdserver: requested lease not found"),
         ("/v3/auth/authenticate", "{}", 412, 9, "etcdserver: authentication is not enabled"),
         ("/v3/auth/user/add", "{}", 400, 3, "user name is empty"),
-        ("/v3/cluster/member/add", "{}", 501, 12, "skiff member"),
+        ("/v3/cluster/member/update", "{}", 501, 12, "MemberUpdate"),
         ("/v2/keys/k", "", 501, 12, "v2"),
         ("/v3/kv/nothing", "", 404, 5, "no such path"),
     ] {

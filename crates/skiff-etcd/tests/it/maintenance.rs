@@ -53,6 +53,39 @@ async fn members_are_listed_moved_and_removed() {
 }
 
 #[tokio::test]
+async fn an_added_member_is_listed_until_it_is_removed_and_bad_urls_are_refused() {
+    let client = cluster::Member::alone().await.client;
+    let add = async |urls: &[&str]| {
+        let peer_ur_ls = urls.iter().map(ToString::to_string).collect();
+        let request = MemberAddRequest { peer_ur_ls, is_learner: true };
+        client.call::<MemberAddResponse>("Cluster/MemberAdd", request).await
+    };
+    let long = format!("http://{}:1", "a".repeat(600));
+    for urls in [&[][..], &["b:1"], &["http://b"], &["unix://b:1"], &[&long], &["http://b:1"; 17]] {
+        assert_error(add(urls).await, Code::InvalidArgument, "member URLs are invalid");
+    }
+    let added = add(&["https://b:1"]).await.unwrap().member.unwrap();
+    assert_error(add(&["http://B:1"]).await, Code::FailedPrecondition, "Peer URLs already exists");
+    let list = async || {
+        let request = MemberListRequest { linearizable: true };
+        client.call::<MembersResponse>("Cluster/MemberList", request).await.unwrap().members
+    };
+    assert_eq!(list().await[1..], *std::slice::from_ref(&added));
+
+    let promote = async |id| {
+        client.call::<MembersResponse>("Cluster/MemberPromote", MemberPromoteRequest { id }).await
+    };
+    assert_error(promote(added.id).await, Code::FailedPrecondition, "in sync with leader");
+    let own = member_id(&client).await;
+    assert_error(promote(own).await, Code::FailedPrecondition, "can only promote a learner member");
+    let request = MemberRemoveRequest { id: added.id };
+    client.call::<MembersResponse>("Cluster/MemberRemove", request).await.unwrap();
+    assert_eq!(list().await.len(), 1);
+    assert_error(promote(added.id).await, Code::NotFound, "member not found");
+    assert_eq!(client.status().await.db_size_quota, 2 << 30);
+}
+
+#[tokio::test]
 async fn nodes_agree_on_the_hash_of_each_revision() {
     let cluster = Cluster::new().await;
     let mut hashes = Vec::new();
@@ -138,9 +171,7 @@ async fn unsupported_rpcs_return_descriptive_errors() {
     let client = cluster::Member::alone().await.client;
     let call = async |method| client.call::<Empty>(method, Empty {}).await;
     for (method, text) in [
-        ("Cluster/MemberAdd", "skiff member"),
-        ("Cluster/MemberUpdate", "skiff member"),
-        ("Cluster/MemberPromote", "skiff member"),
+        ("Cluster/MemberUpdate", "restart the member"),
         ("Maintenance/Downgrade", "Downgrade"),
         ("KV/Nothing", "unknown method"),
     ] {

@@ -23,7 +23,10 @@ type Signature = [u8; 32];
 
 #[derive(Debug)]
 pub(crate) struct Tokens {
+    /// A token expires after this long without use.
     ttl: Duration,
+    /// A token also expires this long after its login.
+    lifetime: Option<Duration>,
     /// When each token was last used on this node.
     used_at: Mutex<HashMap<Signature, Duration>>,
 }
@@ -57,8 +60,8 @@ impl Token {
 }
 
 impl Tokens {
-    pub(crate) fn new(ttl: Duration) -> Self {
-        Self { ttl, used_at: Mutex::default() }
+    pub(crate) fn new(ttl: Duration, lifetime: Option<Duration>) -> Self {
+        Self { ttl, lifetime, used_at: Mutex::default() }
     }
 
     /// Returns whether the token is genuine and has not expired, and renews it if so.
@@ -74,6 +77,9 @@ impl Tokens {
         let Token { claims, signature } = token;
         let mut used_at = lock(&self.used_at);
         let issued_at = Duration::from_millis(claims.issued_at);
+        if self.lifetime.is_some_and(|lifetime| now.saturating_sub(issued_at) >= lifetime) {
+            return false;
+        }
         let is_recent = |at: &Duration| now.saturating_sub(*at) < self.ttl;
         if let Some(last) = used_at.get_mut(signature).filter(|last| is_recent(last)) {
             *last = now;
@@ -112,7 +118,7 @@ mod tests {
         let [secrets, other] = [1, 1].map(|id| Secrets::generate(id).unwrap());
         let claims = Claims { name: "a".into(), ..Claims::default() };
         let token = || Token::parse(Token::issue(&secrets, &claims).as_bytes()).unwrap();
-        let [busy, idle] = [10, 10].map(|ttl| Tokens::new(Duration::from_secs(ttl)));
+        let [busy, idle] = [10, 10].map(|ttl| Tokens::new(Duration::from_secs(ttl), None));
         let altered = Token { claims: Claims { name: "root".into(), ..claims }, ..token() };
         assert!(!busy.accept(&secrets, &altered, Duration::ZERO));
         assert!(!busy.accept(&other, &token(), Duration::ZERO));
@@ -122,8 +128,16 @@ mod tests {
     }
 
     #[test]
+    fn use_does_not_prolong_a_lifetime() {
+        let tokens = Tokens::new(Duration::from_secs(10), Some(Duration::from_secs(20)));
+        let token = Token { claims: Claims::default(), signature: Signature::default() };
+        let renews = |at| tokens.renew(&token, Duration::from_secs(at));
+        assert_eq!([9, 18, 19, 20].map(renews), [true, true, true, false]);
+    }
+
+    #[test]
     fn at_the_limit_the_least_recently_used_tokens_are_forgotten() {
-        let tokens = Tokens::new(Duration::from_secs(1));
+        let tokens = Tokens::new(Duration::from_secs(1), None);
         let token = |number: usize| {
             let mut signature = Signature::default();
             signature[..size_of::<usize>()].copy_from_slice(&number.to_le_bytes());
