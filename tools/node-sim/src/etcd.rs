@@ -28,6 +28,7 @@ mod kv;
 mod leases;
 mod locks;
 mod maintenance;
+pub(crate) mod members;
 mod mistakes;
 mod model;
 mod plan;

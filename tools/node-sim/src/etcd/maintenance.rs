@@ -29,7 +29,12 @@ async fn members(etcd: &mut Connection) -> Result<MembersResponse> {
     let request = MemberListRequest { linearizable: etcd.rng.bool() };
     let response: MembersResponse = etcd.call("Cluster/MemberList", request).await?;
     for member in &response.members {
-        let is_known = etcd.world.servers.iter().any(|server| server.name == member.name);
+        // A member that is added but not admitted has only its URL.
+        let is_it = |server: &crate::world::Server| match &*member.name {
+            "" => member.peer_ur_ls.iter().all(|url| url.ends_with(&server.address)),
+            name => name == server.name,
+        };
+        let is_known = etcd.world.servers.iter().any(is_it);
         require!(is_known, Reads, "{member:?} is no server");
     }
     Ok(response)

@@ -150,6 +150,13 @@ pub(crate) fn adapt(plan: &mut Plan, rng: &mut Rng) {
         }
     }
     plan.steps.append(&mut extra_steps);
-    // This is drawn last, so that it does not change the plans of pinned seeds.
+    // These are drawn last, so that they do not change the plans of pinned seeds.
     plan.etcd.threads = rng.choice([None, None, Some(2), Some(4)]).flatten();
+    // The generator adds members too rarely to cover etcd's calls for that.
+    if rng.bool() {
+        let action = Action::Procedure(Procedure::AddAndRemove);
+        let at_ms = rng.u64(..=last_ms);
+        let seed = rng.u32(..).into();
+        plan.steps.push(Step { at_ms, group: 1, action, cancel_after_us: None, seed });
+    }
 }

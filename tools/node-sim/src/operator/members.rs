@@ -1,13 +1,16 @@
 //! The procedures that change a group's membership.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use skiff::{ChangeError, ChangeRejection, MemberChange, Node, Snapshots};
+use tokio::time::sleep;
 
 use super::{Operator, persist};
 use crate::{
     client::{ClientProgram, KvClient},
     engine::with_node,
+    etcd::members as etcd,
+    plan::Engine,
     server::ServerProgram,
     world::{Group, Server, Start, World},
 };
@@ -112,6 +115,28 @@ impl Operator {
         self.group.set_start(server.index, Some(Start::Existing));
     }
 
+    /// Like [`add`](Self::add), with etcd's calls. Sometimes a first addition is cancelled.
+    async fn add_through_etcd(&mut self, server: &'static Server) {
+        let world = self.world;
+        // Otherwise the node can join, and become a voter, at its own request.
+        let needs_invitation = world.plan.settings.needs_invitation == Some(true);
+        if needs_invitation && self.rng.bool() {
+            let id = etcd::reserve(world, server, true).await;
+            self.place(server, Start::Existing).await;
+            sleep(Duration::from_millis(self.rng.u64(..600))).await;
+            etcd::cancel(world, server, id).await;
+            self.delete_replica(server).await;
+        }
+        let as_learner = self.rng.bool();
+        let id = etcd::reserve(world, server, as_learner).await;
+        self.place(server, Start::Existing).await;
+        let is_learner = etcd::await_start(world, server, id).await;
+        let has_its_role = is_learner == as_learner || !needs_invitation;
+        require!(has_its_role, Outcomes, "{} does not have the role of its addition", server.name);
+        etcd::promote(world, server, id).await;
+        self.wait_until_joined(server).await;
+    }
+
     pub(super) async fn move_replica(&mut self) {
         let Some(new) = self.spare() else { return };
         let old = self.any_member();
@@ -124,7 +149,11 @@ impl Operator {
 
     pub(super) async fn add_and_remove(&mut self) {
         let Some(new) = self.spare() else { return };
-        self.add(new).await;
+        if self.world.plan.engine == Engine::Etcd && self.rng.u32(..4) > 0 {
+            Box::pin(self.add_through_etcd(new)).await;
+        } else {
+            self.add(new).await;
+        }
         let removed = self.any_member();
         self.change(Change::Remove(removed)).await;
         self.delete_replica(removed).await;

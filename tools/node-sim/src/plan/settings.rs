@@ -100,7 +100,7 @@ pub(crate) struct Settings {
     pub(crate) forwards: bool,
     pub(crate) has_leases: bool,
     has_priorities: bool,
-    needs_invitation: Option<bool>,
+    pub(crate) needs_invitation: Option<bool>,
     pub(crate) snapshots_on_demand: bool,
     pub(crate) snapshot_after: Option<u64>,
     pub(crate) snapshot_rate: Option<u64>,
