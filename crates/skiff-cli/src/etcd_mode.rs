@@ -5,7 +5,7 @@
 //! 1. `arguments` reads the flags and variables, or `file` reads the YAML file, into one `Input`.
 //!    `table` gives each flag its class, and each value remembers where the user wrote it.
 //! 2. `stored` looks at the data directory, because etcd ignores the `initial-*` settings once a
-//!    directory belongs to a member.
+//!    directory belongs to a member. `directory` reads etcd's own files there, for an import.
 //! 3. `translate`, a pure function of both, returns the options and the messages for the log.
 //!
 //! For example, `ETCD_QUOTA_BACKEND_BYTES=4096 etcd -name a` gives `--etcd-quota=4096B`, `--id=a`
@@ -13,11 +13,15 @@
 //! variables can set the remaining options, but cannot undo an etcd setting.
 
 mod arguments;
+mod bitnami;
 mod clients;
+mod directory;
+mod discovery;
 mod file;
 mod input;
 mod limits;
 mod peers;
+mod running;
 mod stored;
 mod table;
 #[cfg(test)]
@@ -32,17 +36,22 @@ use std::{env, ffi::OsString, path::Path};
 
 use skiff::tcp::bind::is_dual_stack;
 
+pub(crate) use self::running::EtcdMode;
 use self::{
     arguments::Request,
+    directory::Directory,
     input::Input,
     stored::Stored,
     table::{Class, TABLE},
     translation::Translation,
+    value::Value,
 };
 use crate::{
-    config::{self, Flags},
+    config::{self, Config, Flags, Source},
     error::Failure,
-    logging, output, version,
+    logging,
+    machine::Machine,
+    output, version,
 };
 
 /// The version that the etcd port reports. A process test compares the two.
@@ -55,6 +64,7 @@ Usage: etcd [FLAGS]
        skiff etcd [FLAGS]
 
   --check-config  Print the resulting options of `skiff serve`, and exit
+  --rejoin        If this member was removed or has diverged, rejoin as a new node
   --version       Print the version
   -h, --help      Print this help
 
@@ -78,9 +88,9 @@ pub(crate) fn select(words: &[OsString]) -> Option<&[OsString]> {
 
 /// Returns the flags for `skiff serve`, and logs them. `None` if `words` only ask for the help or
 /// the version, which is then printed.
-pub(crate) fn prepare(words: &[OsString]) -> Result<Option<Flags>, Failure> {
+pub(crate) async fn prepare(words: &[OsString]) -> Result<Option<(Flags, EtcdMode)>, Failure> {
     match arguments::parse(words)? {
-        Request::Run(input) => return load(input).map(Some),
+        Request::Run(input) => return load(input).await.map(Some),
         Request::Help => print_help(),
         Request::Version => {
             output::line(format_args!("etcd Version: {ETCD_VERSION}"));
@@ -90,34 +100,84 @@ pub(crate) fn prepare(words: &[OsString]) -> Result<Option<Flags>, Failure> {
     Ok(None)
 }
 
-fn load(mut input: Input) -> Result<Flags, Failure> {
+async fn load(mut input: Input) -> Result<(Flags, EtcdMode), Failure> {
     arguments::add_variables(&mut input, env::vars_os())?;
     if let Some(path) = input.get("config-file").map(|path| path.text.clone()) {
         let path = Path::new(&path);
         input = file::replace(input, path, &config::read_text(path)?)?;
     }
+    if env::var_os(bitnami::VARIABLE).is_some() {
+        bitnami::choose_directory(&mut input, Path::new("/"));
+    }
     input.is_dual_stack = is_dual_stack();
     let stored = Stored::read(&input);
-    let Translation { options, mut warnings, notes } =
-        translate::translate(&input, stored.as_ref())?;
+    // An import may take long, so a mistake in the settings is reported first.
+    let mut translation = translate::translate(&input, stored.as_ref())?;
+    let flags = flags_of(&translation)?;
+    logging::set_format(flags.log_format());
+
+    let initial_peers = peers::initial_addresses(&input);
+    let directory = Directory(input.data_dir().text.into());
+    let wal_dir = input.get("wal-dir").map(|dir| Path::new(&dir.text));
+    let waiting_in = stored::cluster_of_waiting_node(&directory.0);
+    // A node that has lost its identity still has its snapshots.
+    let has_store =
+        stored.is_some() || (waiting_in.is_none() && Machine::of_directory(&directory.0).is_some());
+    let import = directory.find(wal_dir, has_store)?;
+    if let Some(found) = &import {
+        peers::adopt_members(&mut input, &found.content);
+        translation = translate::translate(&input, None)?;
+        let summary = found.content.import.store.summary();
+        translation.notes.push(format!(
+            "importing etcd's data, with {} keys at revision {}",
+            summary.keys, summary.revision
+        ));
+    } else if stored.is_none() && peers::joins(&input) && !input.is_check {
+        // A node that has waited before has stored the name that it learned then.
+        if let Some(name) = ask_members(&flags, &initial_peers).await.or(waiting_in) {
+            translation.set("cluster", Value::new(&name, Source::Implied("the existing cluster")));
+        }
+    }
+    let flags = flags_of(&translation)?;
+    report(translation, &flags, input.is_check);
+    Ok((flags, EtcdMode { directory, import: import.into(), initial_peers }))
+}
+
+fn flags_of(translation: &Translation) -> Result<Flags, Failure> {
     let mut flags = Flags::default();
-    for (key, value) in &options {
+    for (key, value) in &translation.options {
         flags.set(key, &value.text, value.source.clone())?;
     }
+    Ok(flags)
+}
+
+/// The name of the cluster that runs at `addresses`. Invalid options are left for the start to report.
+async fn ask_members(flags: &Flags, addresses: &[String]) -> Option<String> {
+    if addresses.is_empty() {
+        return None;
+    }
+    let args = Config::load(flags).ok()?.args;
+    let tls = args.peer_files.is_set().then(|| args.peer_files.client_tls(&args.cluster));
+    discovery::cluster_name(addresses, tls.transpose().ok()?).await
+}
+
+fn report(
+    Translation { options, mut warnings, notes }: Translation,
+    flags: &Flags,
+    is_check: bool,
+) {
     for variable in flags.overridden_variables() {
         warnings.push(format!("ignoring {variable}, because etcd's settings decide that option"));
     }
-    logging::set_format(flags.log_format());
     warnings.iter().for_each(logging::warning);
     // The check prints all options by itself, as a file for `skiff serve`.
-    if !input.is_check {
+    if !is_check {
         logging::status("Skiff runs in place of etcd, with these options of `skiff serve`:");
         for (key, value) in &options {
             logging::status(format_args!("  --{key} = {} ({})", value.text, value.origin()));
         }
         notes.iter().for_each(logging::status);
     }
-    Ok(flags)
 }
 
 fn print_help() {

@@ -54,16 +54,43 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
             "cannot use {dir} as a data directory: {file} is not a directory; choose another path"
         )));
     }
-    // A node would ignore etcd's files and start empty, which looks like the loss of all keys.
-    let is_etcds = ["member/wal", "member/snap"].iter().any(|name| dir.join(name).exists());
-    if is_etcds && !dir.join("IDENTITY").exists() {
+    Ok(())
+}
+
+/// Where etcd keeps its files in a data directory.
+pub(crate) const ETCD_FILES: &str = "member";
+/// Where those files are from the start of their import until the node is a member.
+pub(crate) const IMPORTING_FILES: &str = "member.importing";
+
+/// Whether `dir` has files under etcd's own name.
+pub(crate) fn has_etcd_files(dir: &Path) -> bool {
+    ["wal", "snap"].iter().any(|name| dir.join(ETCD_FILES).join(name).exists())
+}
+
+/// Refuses a directory with data of etcd, for a command that cannot import it. A node would ignore
+/// those files, which looks like the loss of all keys or of a restore.
+pub(crate) fn check_no_etcd_files(dir: &Path) -> Result<(), Failure> {
+    if has_etcd_files(dir) && dir.join("IDENTITY").exists() {
+        return Err(two_stores(dir));
+    }
+    if has_etcd_files(dir) || dir.join(IMPORTING_FILES).is_dir() {
         return Err(Failure::failed(format!(
-            "{} is a data directory of etcd, and was not changed. Skiff cannot read it: run \
-             `etcdctl snapshot save FILE`, and `skiff restore FILE` with a new directory",
+            "{} is a data directory of etcd, and was not changed; start `skiff etcd` with etcd's \
+             settings, which imports it",
             dir.display()
         )));
     }
     Ok(())
+}
+
+/// The error for a directory with the data of both etcd and Skiff.
+pub(crate) fn two_stores(dir: &Path) -> Failure {
+    Failure::failed(format!(
+        "{} holds two stores, and was not changed: etcd's in `{ETCD_FILES}`, and Skiff's in the other \
+         files. To keep Skiff's, move `{ETCD_FILES}` out of the directory. To import etcd's, as after \
+         a restore, move everything else out, on every member",
+        dir.display()
+    ))
 }
 
 /// Whether `dir` belongs to a node or to a host of groups, which need not be running.

@@ -66,8 +66,10 @@ fn run() -> Result<(), Failure> {
     let words: Vec<OsString> = env::args_os().collect();
     if let Some(words) = etcd_mode::select(&words) {
         let reloads = ReloadRequests::catch()?;
-        let Some(flags) = etcd_mode::prepare(words)? else { return Ok(()) };
-        return block_on_command(serve::run(flags, reloads));
+        return block_on_command(async {
+            let Some((flags, mode)) = etcd_mode::prepare(words).await? else { return Ok(()) };
+            serve::run(flags, Some(mode), reloads).await
+        });
     }
     // SIGHUP kills a process until it is caught, so do not wait for the command line to be parsed.
     let is_serve = env::args_os().nth(1).is_some_and(|word| word == "serve");
@@ -89,7 +91,7 @@ fn run() -> Result<(), Failure> {
         Command::Serve(_) => {
             // `serve` is not the first word if a global option such as `--log` precedes it.
             let reloads = reloads.unwrap_or_else(ReloadRequests::catch)?;
-            block_on_command(serve::run(flags, reloads))
+            block_on_command(serve::run(flags, None, reloads))
         }
         Command::Etcd { .. } => Err(Failure::usage(
             "`etcd` must be the first argument; set the log level with --log-level or SKIFF_LOG",

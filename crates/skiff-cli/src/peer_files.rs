@@ -8,7 +8,10 @@ use clap::{
     error::ErrorKind,
     parser::ValueSource,
 };
-use skiff::{Address, Tls, tls::PeerFiles};
+use skiff::{
+    Address, Tls,
+    tls::{PeerFiles, PeerRules},
+};
 
 use crate::{error::Failure, output::quoted};
 
@@ -30,7 +33,7 @@ pub(crate) struct PeerFileArgs {
     /// CAs that issue the peers' certificates.
     ///
     /// Each of their certificates that is valid for servers and clients, and names a host, has full
-    /// access to the cluster.
+    /// access to the cluster, unless the nodes restrict the certificates further.
     #[arg(id = "peer-trusted-ca-file", long, value_name = "FILE")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     ca: Option<PathBuf>,
@@ -116,6 +119,7 @@ impl PeerFileArgs {
             crl: self.crl.clone(),
             cluster: cluster.to_owned(),
             advertised: advertised.cloned(),
+            rules: PeerRules::default(),
         })
     }
 
@@ -130,5 +134,49 @@ impl PeerFileArgs {
         options
             .filter_map(|(key, path)| Some(format!(" --{key} {}", quoted(path.as_ref()?))))
             .collect()
+    }
+}
+
+/// A node's restrictions on the holders of such certificates.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerRuleArgs {
+    /// Accept only peer certificates with one of these comma-separated common names
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    #[arg(conflicts_with = "peer_cert_allowed_hostname")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    peer_cert_allowed_cn: Vec<String>,
+    /// Accept only peer certificates that are valid for one of these comma-separated hosts
+    #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    peer_cert_allowed_hostname: Vec<String>,
+    /// Accept a connection only from an address that its peer certificate names, as etcd does
+    #[arg(long, help_heading = SECURITY, hide_short_help = true)]
+    peer_check_source: bool,
+}
+
+impl PeerRuleArgs {
+    pub(crate) fn is_set(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// Whether only some certificates of the CA are accepted.
+    pub(crate) const fn names_holders(&self) -> bool {
+        !self.peer_cert_allowed_cn.is_empty() || !self.peer_cert_allowed_hostname.is_empty()
+    }
+
+    pub(crate) fn rules(&self) -> Result<PeerRules, Failure> {
+        let trimmed = |names: &[String]| -> Vec<String> {
+            names.iter().map(|name| name.trim().to_owned()).collect()
+        };
+        let common_names = trimmed(&self.peer_cert_allowed_cn);
+        let hostnames = trimmed(&self.peer_cert_allowed_hostname);
+        // An empty name would admit every certificate without one.
+        if common_names.iter().chain(&hostnames).any(String::is_empty) {
+            return Err(Failure::usage(
+                "--peer-cert-allowed-cn or --peer-cert-allowed-hostname has an empty name; give the \
+                 names of the members' certificates",
+            ));
+        }
+        Ok(PeerRules { common_names, hostnames, checks_source: self.peer_check_source })
     }
 }

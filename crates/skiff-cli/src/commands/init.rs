@@ -55,6 +55,7 @@ pub(crate) async fn run(args: Init, node_file: Option<&NodeFile>) -> Result<(), 
     let dir = &args.data_dir;
     let cluster = names.cluster.as_deref().unwrap_or("skiff");
     filesystem::check_directory(dir)?;
+    filesystem::check_no_etcd_files(dir)?;
     filesystem::kind(dir)?;
     let _owner = filesystem::KeepOwner::of(dir);
     let admission = skiff::Admission::from(args.admission);
@@ -63,7 +64,7 @@ pub(crate) async fn run(args: Init, node_file: Option<&NodeFile>) -> Result<(), 
     let first = FirstNode { dir, address, id, cluster, admission };
     // Both key-value engines read the same snapshots, so `serve` may choose either.
     let instance = match args.etcd {
-        true => first.init(engine::etcd()).await?,
+        true => first.init(engine::etcd(skiff_etcd::Store::new())).await?,
         false => first.init(engine::memory()).await?,
     };
     if let Some(file) = node_file {

@@ -54,6 +54,7 @@ use self::{
 use crate::{
     config::{self, Config, Engine, Flags, Serve},
     error::Failure,
+    etcd_mode::EtcdMode,
     filesystem,
     logging::{self, Profile},
     machine::database_file,
@@ -68,8 +69,15 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(2);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// For this long after the start, `--rejoin` applies to a removal that the node learns of.
 const REJOIN_WINDOW: Duration = Duration::from_secs(10);
+const REMOVED: &str = "this member was removed from its cluster; to add it again, run `etcdctl member \
+                       add`, and start it with the printed settings and an empty data directory";
 
-pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Failure> {
+/// `etcd_mode` is present if the `flags` were translated from etcd's command line.
+pub(crate) async fn run(
+    flags: Flags,
+    etcd_mode: Option<EtcdMode>,
+    reloads: ReloadRequests,
+) -> Result<(), Failure> {
     // A log collector that expects JSON must also get an invalid configuration's error as JSON.
     let mut config =
         Config::load(&flags).inspect_err(|_| logging::set_format(flags.log_format()))?;
@@ -80,6 +88,9 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
     }
     let tls = check::load_tls(&config)?;
     check::check_options(&config, tls.as_ref())?;
+    if let Some(dir) = config.args.data_dir.as_ref().filter(|_| etcd_mode.is_none()) {
+        filesystem::check_no_etcd_files(dir)?;
+    }
     check::describe_storage(&config.args)?;
     check::check_exposure(&config.args).await?;
     check::check_machine(&config.args)?;
@@ -106,22 +117,29 @@ pub(crate) async fn run(flags: Flags, reloads: ReloadRequests) -> Result<(), Fai
         (Some(mut etcd), ..) => {
             process::check_etcd_quota(etcd.quota);
             etcd.metrics = Some(recorder::render);
+            etcd.trusts_whole_peer_ca =
+                config.args.peer_files.is_set() && !config.args.peer_rules.names_holders();
+            // This fails if etcd still has the port, so it precedes any change of etcd's files.
             let server = Arc::new(skiff_etcd::Server::bind(etcd).await?);
-            let front_end = async |node, drain: Drain| {
+            let machine = || match &etcd_mode {
+                Some(mode) => mode.configure(engine::etcd),
+                None => engine::etcd(skiff_etcd::Store::new()),
+            };
+            let serve_clients = async |node, drain: Drain| {
                 for url in server.urls() {
                     logging::status(format_args!("serving etcd clients at {url}"));
                 }
                 Ok(server.serve_until(node, async { drain.await.unwrap_or(()) }).await?)
             };
-            serve(
-                &config,
-                reloaded,
-                tls.as_ref(),
-                engine::etcd,
-                front_end,
-                Some(Arc::clone(&server)),
-            )
-            .await
+            let front_end = async |node: Node<_>, drain| match &etcd_mode {
+                Some(mode) => mode.accompany(&node, serve_clients(node.clone(), drain)).await,
+                None => serve_clients(node, drain).await,
+            };
+            if let Some(mode) = &etcd_mode {
+                mode.begin_import()?;
+            }
+            let etcd = Some(Arc::clone(&server));
+            serve(&config, reloaded, tls.as_ref(), machine, front_end, etcd).await
         }
         (None, Engine::Redb, Some(dir)) => {
             let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
@@ -166,13 +184,13 @@ async fn serve<M: Snapshots>(
     // The node shares this thread, so a write to a stalled stdout would stop its heartbeats.
     let _printer = output::BackgroundPrinter::start()?;
     // The etcd port serves the metrics too.
-    let has_metrics = args.metrics.is_some() || etcd.is_some();
+    let has_metrics = !args.metrics.is_empty() || etcd.is_some();
     let metrics = has_metrics.then(|| recorder::install(etcd.is_some())).transpose()?;
     let measures_usage = etcd.is_none() && args.engine == Engine::Memory;
     // Bind before the node starts, so that the probes are answered while it loads its data.
-    let http_server = match args.metrics.as_ref().zip(metrics) {
-        Some((address, metrics)) => {
-            Some(HttpServer::bind(address, args.allows_public_metrics(), metrics, etcd)?)
+    let http_server = match metrics.filter(|_| !args.metrics.is_empty()) {
+        Some(metrics) => {
+            Some(HttpServer::bind(&args.metrics, args.allows_public_metrics(), metrics, etcd)?)
         }
         None => None,
     };
@@ -259,7 +277,8 @@ async fn run_node<M: Snapshots>(
     };
     // The library ignores `--rejoin` with `--bootstrap`, so a restart would only fail.
     let may_rejoin = args.rejoin && !args.bootstrap;
-    let (restart, ()) = tokio::try_join!(supervise(&node, may_rejoin, shutdown, drain), served)?;
+    let supervised = supervise(&node, may_rejoin, args.stop_when_removed, shutdown, drain);
+    let (restart, ()) = tokio::try_join!(supervised, served)?;
     Ok(restart)
 }
 
@@ -268,6 +287,7 @@ async fn run_node<M: Snapshots>(
 async fn supervise<M: Snapshots>(
     node: &Node<M>,
     may_rejoin: bool,
+    stops_when_removed: bool,
     shutdown: Pin<&mut impl Future<Output = ()>>,
     drain: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
@@ -279,6 +299,7 @@ async fn supervise<M: Snapshots>(
             logging::status("this node was removed while it was down; rejoining as a new node");
             return node.stop().await.map(|()| true).map_err(Failure::node);
         }
+        () = removal(node), if stops_when_removed && !may_rejoin => logging::status(REMOVED),
         result = report_changes(node) => return match result {
             Err(error) if error.may_rejoin() => {
                 logging::status(error);
@@ -306,6 +327,15 @@ async fn was_removed_before<M: Snapshots>(node: &Node<M>) -> bool {
     let is_removed = |status: &Status| status.standing() == NodeStanding::Removed;
     let decided = watch.wait_for(|status| is_removed(status) || status.leader.is_some());
     timeout(REJOIN_WINDOW, decided).await.ok().flatten().as_ref().is_some_and(is_removed)
+}
+
+/// Completes once the node knows that it was removed.
+async fn removal<M: Snapshots>(node: &Node<M>) {
+    let mut watch = node.watch();
+    if watch.wait_for(|status| status.standing() == NodeStanding::Removed).await.is_none() {
+        // The node has stopped for another reason, which `report_changes` returns.
+        std::future::pending::<()>().await;
+    }
 }
 
 /// The advertised address, and the socket's if that differs. A host name may resolve to an address
@@ -407,11 +437,10 @@ async fn serve_http<M: Snapshots>(
     node: watch::Receiver<Option<Node<M>>>,
 ) -> Infallible {
     let Some(http_server) = http_server else { return std::future::pending().await };
-    logging::status(format_args!(
-        "serving /metrics, /livez and /readyz at http://{}",
-        http_server.address()
-    ));
-    logging::status(format_args!("the status page is at http://{}/", http_server.address()));
+    for address in http_server.addresses() {
+        logging::status(format_args!("serving /metrics, /livez and /readyz at http://{address}"));
+        logging::status(format_args!("the status page is at http://{address}/"));
+    }
     http_server.serve(node).await
 }
 

@@ -47,6 +47,10 @@ pub(crate) struct EtcdArgs {
     /// Compact automatically, keeping this much history, as in 1h
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     etcd_keep_history: Option<Duration>,
+    /// Interval of automatic compaction. Default: 1s, or a hundredth of --etcd-keep-history
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    #[arg(hide_short_help = true)]
+    etcd_compaction_interval: Option<Duration>,
     /// Interval of progress notifications on idle watches. Default: 10m
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
@@ -71,6 +75,10 @@ pub(crate) struct EtcdArgs {
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     etcd_token_ttl: Option<Duration>,
+    /// A login expires after this long, even while it is in use. Default: no limit
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    #[arg(help_heading = SECURITY, hide_short_help = true)]
+    etcd_token_lifetime: Option<Duration>,
     /// Format of the file from `etcdctl snapshot save`. Default: skiff
     #[arg(long, value_enum, value_name = "FORMAT", hide_short_help = true)]
     etcd_snapshot_format: Option<Format>,
@@ -265,6 +273,8 @@ impl EtcdArgs {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         config.threads = self.etcd_threads.unwrap_or_else(|| default_threads(cores));
         config.token_ttl = self.etcd_token_ttl.unwrap_or(config.token_ttl);
+        config.token_lifetime = self.etcd_token_lifetime;
+        config.compaction_interval = self.etcd_compaction_interval;
         if self.etcd_snapshot_format == Some(Format::Etcd) {
             config.snapshot_format = SnapshotFormat::Etcd;
         }
@@ -297,6 +307,8 @@ impl EtcdArgs {
             ("etcd-max-txn-ops", self.etcd_max_txn_ops.is_some()),
             ("etcd-threads", self.etcd_threads.is_some()),
             ("etcd-token-ttl", self.etcd_token_ttl.is_some()),
+            ("etcd-token-lifetime", self.etcd_token_lifetime.is_some()),
+            ("etcd-compaction-interval", self.etcd_compaction_interval.is_some()),
             ("etcd-snapshot-format", self.etcd_snapshot_format.is_some()),
             ("etcd-anonymous", self.etcd_anonymous.is_some()),
             ("cert-file", self.cert_file.is_some()),

@@ -15,7 +15,7 @@ use crate::{
         duration, fraction,
         size::{self, Amount},
     },
-    peer_files::{PeerFileArgs, SECURITY},
+    peer_files::{PeerFileArgs, PeerRuleArgs, SECURITY},
 };
 
 // The headings of the help, which lists them in the order of their first options.
@@ -98,6 +98,8 @@ pub(crate) struct Serve {
     pub(crate) tls: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) peer_files: PeerFileArgs,
+    #[command(flatten)]
+    pub(crate) peer_rules: PeerRuleArgs,
     /// Node name, stored with the data.
     ///
     /// Default: the certificate's, otherwise generated.
@@ -154,10 +156,11 @@ pub(crate) struct Serve {
     pub(crate) on_lost_data: OnLostData,
     /// Address of the HTTP server for the status page, metrics and probes.
     ///
-    /// It serves Prometheus /metrics and the /livez and /readyz probes.
-    #[arg(long, value_parser = Address::listen, value_name = "ADDRESS")]
+    /// It serves Prometheus /metrics and the /livez and /readyz probes. Separate several addresses
+    /// with commas.
+    #[arg(long, value_delimiter = ',', value_parser = Address::listen, value_name = "ADDRESS")]
     #[arg(help_heading = MONITORING)]
-    pub(crate) metrics: Option<Address>,
+    pub(crate) metrics: Vec<Address>,
     /// Allow --metrics on a non-loopback address.
     ///
     /// That server uses plain HTTP without authentication, even with --tls.
@@ -292,6 +295,9 @@ pub(crate) struct Serve {
     /// Stop when stdin closes, so that the node does not outlive its parent process
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+    /// Exit with 0 once this node is removed, as etcd does
+    #[arg(long, hide = true)]
+    pub(crate) stop_when_removed: bool,
     #[command(flatten)]
     pub(crate) etcd: EtcdArgs,
 }

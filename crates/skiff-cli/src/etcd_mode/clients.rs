@@ -101,13 +101,16 @@ fn set_metrics(input: &Input, out: &mut Translation) -> Result<(), Failure> {
              from an https:// client URL",
         ));
     }
-    // Dropping a URL would break a probe, and a wildcard in their place would widen the access.
-    let [url] = &urls[..] else {
-        return Err(value.error("Skiff has one metrics port; give one URL, which may have 0.0.0.0"));
-    };
-    out.set("metrics", value.with(url.to_bind_plain(input.is_dual_stack)));
-    if !url.is_loopback() {
-        out.set("metrics-insecure", value.with(true));
+    let mut addresses = Vec::new();
+    for url in &urls {
+        let address = url.to_bind_plain(input.is_dual_stack);
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+        if !url.is_loopback() {
+            out.set("metrics-insecure", value.with(true));
+        }
     }
+    out.set("metrics", value.with(addresses.join(",")));
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use humantime::format_duration;
 
-use super::{input::Input, translation::Translation};
+use super::{input::Input, translation::Translation, value::Value};
 use crate::error::Failure;
 
 /// etcd's own limit, in milliseconds.
@@ -78,7 +78,11 @@ fn set_retention(input: &Input, out: &mut Translation) -> Result<(), Failure> {
     let count = retention.text.parse::<u64>().ok();
     match (mode.text.as_str(), count) {
         ("revision", Some(0)) => {}
-        ("revision", Some(count)) => out.set("etcd-keep-revisions", retention.with(count)),
+        ("revision", Some(count)) => {
+            out.set("etcd-keep-revisions", retention.with(count));
+            // A watcher that reconnects within this time can resume, however busy the store is.
+            out.set("etcd-compaction-interval", Value::by_default("5m"));
+        }
         ("revision", None) => return Err(retention.expected("a number in the mode `revision`")),
         ("periodic", _) => {
             let age = match count {
@@ -114,14 +118,15 @@ fn set_progress_interval(input: &Input, out: &mut Translation) -> Result<(), Fai
 }
 
 fn set_token_ttl(input: &Input, out: &mut Translation) -> Result<(), Failure> {
-    // A JWT expires even while it is in use, so Skiff's idle timeout would be a weaker limit.
     if let Some(token) = input.get("auth-token")
-        && token.items().any(|option| option.starts_with("ttl="))
+        && let Some(text) = token.items().find_map(|option| option.strip_prefix("ttl="))
+        && let lifetime = token.with(text).duration()?
+        && !lifetime.is_zero()
     {
-        return Err(token.error(
-            "Skiff's tokens have no fixed lifetime; remove `ttl=`, and set their idle timeout \
-             with `--auth-token-ttl`",
-        ));
+        // A JWT expires even while it is in use, and no earlier while it is idle.
+        out.set("etcd-token-lifetime", token.with(format_duration(lifetime)));
+        out.set("etcd-token-ttl", token.with(format_duration(lifetime)));
+        return Ok(());
     }
     if let Some(ttl) = input.get("auth-token-ttl")
         && let seconds @ 1.. = ttl.number()?

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use skiff_etcd::DirectoryImport;
+
 use super::{
     input::Input,
     stored::Stored,
@@ -18,6 +20,9 @@ const DEFAULT_URL: &str = "http://localhost:2380";
 /// etcd takes this value for "only this member", whatever the member's name and URL.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 const TLS_FILES: [&str; 3] = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
+const ALLOWED_NAMES: [&str; 2] = ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"];
+const SKIP_SOURCE_CHECK: [&str; 2] =
+    ["peer-skip-client-san-verification", "experimental-peer-skip-client-san-verification"];
 const URL_FLAGS: [&str; 3] = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
 
 /// The members in `--initial-cluster`.
@@ -72,6 +77,40 @@ pub(super) fn translate(
         return Ok(());
     }
     set_first_start(input, &members, &url, out)
+}
+
+/// Whether a node with an empty directory joins a cluster, instead of creating one.
+pub(super) fn joins(input: &Input) -> bool {
+    input.get("initial-cluster-state").is_some_and(|state| state.text == "existing")
+}
+
+/// The addresses of the other members in `--initial-cluster`. A used directory allows any value there.
+pub(super) fn initial_addresses(input: &Input) -> Vec<String> {
+    members(input).unwrap_or_default().others.values().map(Url::to_dial).collect()
+}
+
+/// Replaces the initial cluster with the voters in etcd's data directory, as etcd would.
+///
+/// The settings may be years old. With kubeadm, for example, those of the first member name no other,
+/// and that member would create a cluster of its own.
+pub(super) fn adopt_members(input: &mut Input, import: &DirectoryImport) {
+    let source = Source::Implied("etcd's data directory");
+    input.values.insert("initial-cluster-state", Value::new("new", source.clone()));
+    let Some(own) = &import.own else { return };
+    let mut items = Vec::new();
+    // A member that has never started has no data to import.
+    for voter in import.others.iter().filter(|one| !one.is_learner && !one.name.is_empty()) {
+        // Unlike a name, an ID is unique, and has no separator in it.
+        items.extend(voter.peer_urls.iter().map(|url| format!("{:x}={url}", voter.id)));
+    }
+    // A restore without options names `localhost`, so a sole member takes its URL from the settings.
+    let list = if items.is_empty() {
+        DEFAULT_CLUSTER.to_owned()
+    } else {
+        items.extend(own.peer_urls.iter().map(|url| format!("{}={url}", input.name().text)));
+        items.join(",")
+    };
+    input.values.insert("initial-cluster", Value::new(&list, source));
 }
 
 /// The first URL that other hosts can reach, or else the first.
@@ -136,7 +175,8 @@ fn set_tls(input: &Input, out: &mut Translation) -> Result<bool, Failure> {
         let mut values = URL_FLAGS.iter().filter_map(|flag| input.get(flag));
         values.find(|value| value.text.to_ascii_lowercase().contains(scheme))
     };
-    let file = TLS_FILES.iter().chain(&["peer-crl-file"]).find_map(|flag| input.get(flag));
+    let mut related = TLS_FILES.iter().chain(&["peer-crl-file"]).chain(&ALLOWED_NAMES);
+    let file = related.find_map(|flag| input.get(flag));
     let switch = input.enabled("peer-client-cert-auth")?;
     let Some(reason) = url_with("https://").or(file).or(switch) else { return Ok(false) };
     let missing: Vec<&str> =
@@ -158,7 +198,19 @@ fn set_tls(input: &Input, out: &mut Translation) -> Result<bool, Failure> {
     }
     out.copy(input, &TLS_FILES);
     out.copy(input, &["peer-crl-file"]);
+    out.copy(input, &ALLOWED_NAMES);
+    set_source_check(input, out)?;
     Ok(true)
+}
+
+fn set_source_check(input: &Input, out: &mut Translation) -> Result<(), Failure> {
+    for flag in SKIP_SOURCE_CHECK {
+        if input.enabled(flag)?.is_some() {
+            return Ok(());
+        }
+    }
+    out.set("peer-check-source", Value::by_default("true"));
+    Ok(())
 }
 
 /// Decides what a node with an empty directory does. Other members reach the node at `own`.
@@ -174,8 +226,10 @@ fn set_first_start(
         "existing" => {
             out.set("no-bootstrap", state.with(true));
             format!(
-                "the initial cluster state is `existing`, so this node waits for \
-                 `skiff member add {}`",
+                "the initial cluster state is `existing`, so this node waits until it is added; if \
+                 it is not yet, run `etcdctl member add {} --peer-urls={}://{}`",
+                crate::output::quoted(input.name().text),
+                own.scheme(),
                 own.to_dial()
             )
         }

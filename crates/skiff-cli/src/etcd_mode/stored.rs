@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use skiff::{Standing, core::NodeId};
+use skiff::{Standing, core::NodeId, storage::Identity};
 use skiff_wal::inspect::inspect;
 
 use super::input::Input;
@@ -24,7 +24,7 @@ impl Stored {
         let found = inspect(&dir).ok()?;
         let identity = found.identity().ok()??;
         // This node was stopped while it waited for the other initial members.
-        if identity.standing == Standing::Fresh && identity.instance.is_none() {
+        if is_waiting(identity) {
             return None;
         }
         // Finding the address takes a pass over the log, so do that only if it is needed.
@@ -34,6 +34,17 @@ impl Stored {
         };
         Some(Self { name: identity.name.clone(), cluster: identity.cluster.clone(), address })
     }
+}
+
+/// The cluster's name in the directory of a node that has started, but has not become a member.
+pub(super) fn cluster_of_waiting_node(dir: &Path) -> Option<String> {
+    let found = inspect(dir).ok()?;
+    let identity = found.identity().ok()??;
+    is_waiting(identity).then(|| identity.cluster.clone())
+}
+
+fn is_waiting(identity: &Identity) -> bool {
+    identity.standing == Standing::Fresh && identity.instance.is_none()
 }
 
 /// The address of `node` in the newest membership, unless it is the only member.

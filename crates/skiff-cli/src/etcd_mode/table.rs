@@ -115,7 +115,7 @@ pub(super) const TABLE: &[Row] = &[
     Row {
         class: Class::Translated,
         names: "listen-metrics-urls",
-        text: "`--metrics`, for one `http://` URL",
+        text: "`--metrics`, for `http://` URLs",
     },
     Row {
         class: Class::Translated,
@@ -141,7 +141,8 @@ pub(super) const TABLE: &[Row] = &[
     Row {
         class: Class::Translated,
         names: "auto-compaction-mode auto-compaction-retention",
-        text: "`--etcd-keep-history`, in hours without a unit, or `--etcd-keep-revisions`",
+        text: "`--etcd-keep-history`, in hours without a unit, or `--etcd-keep-revisions` every \
+               5 minutes",
     },
     Row {
         class: Class::Translated,
@@ -155,19 +156,31 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Translated,
+        names: "auth-token",
+        text: "`--etcd-token-lifetime`, from its `ttl=`; Skiff issues its own tokens",
+    },
+    Row {
+        class: Class::Translated,
         names: "!cert-file key-file !trusted-ca-file !client-cert-auth? !client-crl-file \
                 !client-cert-allowed-hostname !tls-min-version tls-max-version !cipher-suites",
         text: "the option of the same name, for `https://` client URLs",
     },
     Row {
         class: Class::Translated,
-        names: "!peer-cert-file peer-key-file !peer-trusted-ca-file !peer-crl-file",
+        names: "!peer-cert-file peer-key-file !peer-trusted-ca-file !peer-crl-file \
+                !peer-cert-allowed-cn !peer-cert-allowed-hostname",
         text: "the option of the same name",
     },
     Row {
         class: Class::Translated,
         names: "!peer-client-cert-auth?",
         text: "TLS on the peer port, which always verifies both sides",
+    },
+    Row {
+        class: Class::Translated,
+        names: "peer-skip-client-san-verification? \
+                experimental-peer-skip-client-san-verification?",
+        text: "no `--peer-check-source`, which is otherwise set",
     },
     Row {
         class: Class::Translated,
@@ -203,11 +216,6 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Refused(Harmless::Empty),
-        names: "!peer-cert-allowed-cn !peer-cert-allowed-hostname",
-        text: "put a CA that signs only for the members in `--peer-trusted-ca-file`",
-    },
-    Row {
-        class: Class::Refused(Harmless::Empty),
         names: "peer-client-cert-file peer-client-key-file",
         text: "put one certificate for both servers and clients in `--peer-cert-file`",
     },
@@ -231,7 +239,11 @@ pub(super) const TABLE: &[Row] = &[
         names: "bcrypt-cost",
         text: "remove it if a cost of 10 is enough",
     },
-    Row { class: Class::Ignored, names: "wal-dir", text: "the log is in the data directory" },
+    Row {
+        class: Class::Ignored,
+        names: "wal-dir",
+        text: "the log is in the data directory; an import reads etcd's log there",
+    },
     Row {
         class: Class::Ignored,
         names: "snapshot-count max-snapshots max-wals snapshot-catchup-entries \
@@ -278,19 +290,8 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         class: Class::Ignored,
-        names: "auth-token",
-        text: "Skiff issues its own tokens; a value with `ttl=` is refused",
-    },
-    Row {
-        class: Class::Ignored,
         names: "client-cert-file client-key-file",
         text: "a node does not connect to its own client port",
-    },
-    Row {
-        class: Class::Ignored,
-        names: "peer-skip-client-san-verification? \
-                experimental-peer-skip-client-san-verification?",
-        text: "the host in a peer's certificate is always verified",
     },
     Row {
         class: Class::Ignored,

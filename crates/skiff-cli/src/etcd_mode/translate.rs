@@ -23,6 +23,11 @@ pub(super) fn translate(input: &Input, stored: Option<&Stored>) -> Result<Transl
     clients::translate(input, &mut out)?;
     limits::translate(input, &mut out)?;
     set_log(input, &mut out)?;
+    out.set("etcd-snapshot-format", Value::by_default("etcd"));
+    out.set("stop-when-removed", Value::by_default("true"));
+    if input.rejoins {
+        out.set("rejoin", Value::new("true", Source::Flag("rejoin".to_owned())));
+    }
     if input.is_check {
         out.set("check-config", Value::by_default("true"));
     }

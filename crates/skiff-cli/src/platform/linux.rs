@@ -140,6 +140,12 @@ fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
     limits.min()
 }
 
+/// Swaps two names in one step. Not every file system can.
+pub(crate) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, RenameFlags, renameat_with};
+    Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,6 +24,11 @@ pub(crate) fn holds_lock(pid: u32, _lock: &Path) -> bool {
     memory(pid).is_some()
 }
 
+/// Names are swapped in one step on Linux only.
+pub(crate) fn exchange(_one: &Path, _other: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Context switches are counted on Linux only.
 pub(crate) const fn context_switches(_processes: &[u32]) -> u64 {
     0

@@ -3,6 +3,7 @@
 
 mod access;
 mod command_line;
+mod import;
 mod listeners;
 #[cfg(target_os = "linux")]
 mod memory;

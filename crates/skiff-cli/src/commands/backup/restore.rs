@@ -156,7 +156,8 @@ fn copy(
 ) -> Result<(Restored, Option<Import>), Failure> {
     if args.file.join("member/snap").is_dir() {
         return Err(Failure::failed(format_args!(
-            "{} is a data directory of etcd; restore a file from `etcdctl snapshot save`",
+            "{} is a data directory of etcd; start `skiff etcd` on it, or restore a file from \
+             `etcdctl snapshot save`",
             args.file.display()
         )));
     }

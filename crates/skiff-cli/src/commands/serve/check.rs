@@ -116,6 +116,12 @@ pub(super) fn load_tls(config: &Config) -> Result<Option<Tls>, Failure> {
 fn peer_files(config: &Config) -> Result<Option<PeerFiles>, Failure> {
     let args = &config.args;
     if !args.peer_files.is_set() {
+        if args.peer_rules.is_set() {
+            return Err(Failure::usage(
+                "the restrictions on peer certificates would restrict nothing; add --peer-cert-file, \
+                 --peer-key-file and --peer-trusted-ca-file, or remove them",
+            ));
+        }
         return Ok(None);
     }
     if args.tls.is_some() {
@@ -124,7 +130,8 @@ fn peer_files(config: &Config) -> Result<Option<PeerFiles>, Failure> {
     let advertised = args.advertise.as_ref().unwrap_or(&args.listen);
     // `check_exposure` refuses a wildcard, with a better remedy than a certificate for it.
     let is_wildcard = advertised.ip().is_some_and(|ip| ip.is_unspecified());
-    args.peer_files.files(&args.cluster, (!is_wildcard).then_some(advertised)).map(Some)
+    let files = args.peer_files.files(&args.cluster, (!is_wildcard).then_some(advertised))?;
+    Ok(Some(PeerFiles { rules: args.peer_rules.rules()?, ..files }))
 }
 
 /// Checks the options against each other and against the certificate.
@@ -209,9 +216,11 @@ fn with_sources(config: &Config, keys: &[&str], error: impl Display) -> Failure 
 /// that does not resolve is left for the listener to report.
 pub(super) async fn check_exposure(args: &Serve) -> Result<(), Failure> {
     let refused = |message| Err(Failure::new(Exit::Listen, message));
-    if let Some(metrics) = args.metrics.as_ref().filter(|_| !args.allows_public_metrics())
-        && resolve(metrics).await.is_some_and(|ip| !ip.is_loopback())
-    {
+    for metrics in &args.metrics {
+        if args.allows_public_metrics() || resolve(metrics).await.is_none_or(|ip| ip.is_loopback())
+        {
+            continue;
+        }
         return refused(format!(
             "cannot serve metrics at {metrics}: other hosts could read them and the status page \
              over plain HTTP; use a loopback address, or accept the risk with \

@@ -19,8 +19,8 @@ pub(crate) fn memory() -> Builder<Kv> {
     Node::builder().state_machine(Kv::new()).answer_queries()
 }
 
-pub(crate) fn etcd() -> Builder<skiff_etcd::Store> {
-    let builder = Node::builder().state_machine(skiff_etcd::Store::new());
+pub(crate) fn etcd(store: skiff_etcd::Store) -> Builder<skiff_etcd::Store> {
+    let builder = Node::builder().state_machine(store);
     builder
         // The node is not isolated, so a slow command would otherwise delay its heartbeats.
         .offload_encoded(skiff_etcd::Store::is_slow_encoded)

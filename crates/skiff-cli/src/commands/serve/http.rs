@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::select_all;
 use hyper::StatusCode;
 use metrics_exporter_prometheus::PrometheusHandle;
 use skiff::{
@@ -31,45 +32,47 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(crate) struct HttpServer {
-    listener: TcpListener,
-    address: SocketAddr,
+    /// There is at least one.
+    listeners: Vec<TcpListener>,
     metrics: PrometheusHandle,
     /// Answers the probes that only etcd has.
     etcd: Option<Arc<Server>>,
 }
 
+/// An address other than loopback needs `consent`.
+fn listen(address: &Address, consent: bool) -> Result<TcpListener, Failure> {
+    let listen_error = |reason: String| {
+        Failure::new(Exit::Listen, format!("cannot serve metrics at {address}: {reason}"))
+    };
+    let mut resolved =
+        address.as_str().to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
+    let at = resolved.next().ok_or_else(|| listen_error("the host name has no address".into()))?;
+    // `check_exposure` has tested this too, but a host name may now resolve differently.
+    if !at.ip().is_loopback() && !consent {
+        return Err(listen_error(
+            "other machines could read the metrics and the status page without authentication; \
+             use a loopback address, or accept the risk with `--metrics-insecure` (or \
+             `--insecure` on a node with another plaintext port)"
+                .into(),
+        ));
+    }
+    bind::listen(at, Families::Both).map_err(|error| listen_error(error.to_string()))
+}
+
 impl HttpServer {
-    /// Binds to `address`. An address other than loopback needs `consent`.
+    /// Binds to `addresses`, which must not be empty.
     pub(crate) fn bind(
-        address: &Address,
+        addresses: &[Address],
         consent: bool,
         metrics: PrometheusHandle,
         etcd: Option<Arc<Server>>,
     ) -> Result<Self, Failure> {
-        let listen_error = |reason: String| {
-            Failure::new(Exit::Listen, format!("cannot serve metrics at {address}: {reason}"))
-        };
-        let mut resolved =
-            address.as_str().to_socket_addrs().map_err(|error| listen_error(error.to_string()))?;
-        let at =
-            resolved.next().ok_or_else(|| listen_error("the host name has no address".into()))?;
-        // `check_exposure` has tested this too, but a host name may now resolve differently.
-        if !at.ip().is_loopback() && !consent {
-            return Err(listen_error(
-                "other machines could read the metrics and the status page without authentication; \
-                 use a loopback address, or accept the risk with `--metrics-insecure` (or \
-                 `--insecure` on a node with another plaintext port)"
-                    .into(),
-            ));
-        }
-        let listener =
-            bind::listen(at, Families::Both).map_err(|error| listen_error(error.to_string()))?;
-        let address = listener.local_addr()?;
-        Ok(Self { listener, address, metrics, etcd })
+        let listeners = addresses.iter().map(|address| listen(address, consent));
+        Ok(Self { listeners: listeners.collect::<Result<_, _>>()?, metrics, etcd })
     }
 
-    pub(crate) const fn address(&self) -> SocketAddr {
-        self.address
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.listeners.iter().filter_map(|listener| listener.local_addr().ok())
     }
 
     /// Serves requests about the current node for as long as the future is polled.
@@ -86,8 +89,10 @@ impl HttpServer {
                 handle(request, metrics.clone(), Arc::clone(&monitor), node, etcd.clone())
             }
         };
+        let served =
+            self.listeners.iter().map(|one| Box::pin(listener::serve(one, handler.clone())));
         tokio::select! {
-            never = listener::serve(&self.listener, handler) => never,
+            (never, ..) = select_all(served) => never,
             never = node_source::run(&monitor, &self.metrics, node) => never,
         }
     }

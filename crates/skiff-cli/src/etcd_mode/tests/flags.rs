@@ -50,6 +50,19 @@ fn the_syntax_is_that_of_go() {
 }
 
 #[test]
+fn the_peer_port_has_the_restrictions_of_etcd() {
+    let with_tls = |flags| {
+        start(&format!("--peer-cert-file c --peer-key-file k --peer-trusted-ca-file ca {flags}"))
+    };
+    gives(with_tls(""), "peer-check-source=true");
+    gives(with_tls("--peer-skip-client-san-verification=false"), "peer-check-source=true");
+    gives(with_tls("--experimental-peer-skip-client-san-verification"), "!peer-check-source");
+    gives(with_tls("--peer-cert-allowed-cn a,b"), "peer-cert-allowed-cn=a,b");
+    gives(with_tls("--peer-cert-allowed-hostname a"), "peer-cert-allowed-hostname=a");
+    gives(start("--peer-skip-client-san-verification"), "!peer-check-source");
+}
+
+#[test]
 fn units_are_those_of_etcd() {
     for (line, expected) in [
         ("--quota-backend-bytes 0x10_00 --max-txn-ops 010", "etcd-quota=4096B etcd-max-txn-ops=8"),
@@ -61,6 +74,13 @@ fn units_are_those_of_etcd() {
         ("--auto-compaction-mode revision --auto-compaction-retention 9", "etcd-keep-revisions=9"),
         ("--watch-progress-notify-interval 5s", "etcd-progress-interval=5s"),
         ("--auth-token-ttl 60", "etcd-token-ttl=60s"),
+        ("--auth-token jwt,priv-key=k,ttl=10m", "etcd-token-lifetime=10m etcd-token-ttl=10m"),
+        ("--auth-token simple", "!etcd-token-lifetime etcd-snapshot-format=etcd"),
+        (
+            "--auto-compaction-mode revision --auto-compaction-retention 9",
+            "etcd-compaction-interval=5m",
+        ),
+        ("--listen-metrics-urls http://a:1,http://localhost:1", "metrics=a:1,127.0.0.1:1"),
         ("--log-level fatal --log-format console", "log=error log-format=text"),
     ] {
         gives(start(line), expected);
@@ -94,12 +114,11 @@ fn a_setting_that_cannot_apply_is_refused_unless_it_is_harmless() {
         ("host-whitelist", "a", "*"),
         ("enable-grpc-gateway", "0", "true"),
         ("bcrypt-cost", "11", "10"),
-        ("auth-token", "jwt,ttl=5m", "simple"),
+        ("auth-token", "jwt,ttl=soon", "simple"),
         ("peer-cert-allowed-cn", "a", ""),
         ("peer-cert-allowed-hostname", "a", ""),
         ("listen-client-http-urls", "http://a:1", ""),
         ("listen-metrics-urls", "https://a:1", ""),
-        ("listen-metrics-urls", "http://a:1,http://b:1", "http://a:1"),
         ("client-cert-auth", "true", "false"),
         ("trusted-ca-file", "ca", ""),
         ("client-crl-file", "crl", ""),

@@ -8,21 +8,21 @@ use crate::{
     site::Site,
 };
 
-const ANY_PORTS: &str =
+pub(super) const ANY_PORTS: &str =
     "-listen-client-urls http://127.0.0.1:0 -listen-peer-urls http://localhost:0";
 
 /// Later flags in `flags` override the ports.
-fn spawn(site: &Site, flags: &str) -> Server {
+pub(super) fn spawn(site: &Site, flags: &str) -> Server {
     Server::spawn(site.command(&format!("etcd {ANY_PORTS} {flags}")))
 }
 
 #[track_caller]
-fn write(server: &mut Server) {
+pub(super) fn write(server: &mut Server) {
     call(&url_of(server), "kv/put", PUT);
 }
 
 #[track_caller]
-fn read(server: &mut Server) {
+pub(super) fn read(server: &mut Server) {
     assert_eq!(call(&url_of(server), "kv/range", KEY)["kvs"][0]["value"], "dg==");
 }
 
@@ -109,7 +109,7 @@ fn members_bootstrap_admit_another_and_restart_without_initial_settings() {
 
     let existing = format!("{initial},c=http://{c} --initial-cluster-state existing");
     let mut third = member("c", &c, &existing);
-    third.wait_for_line(&format!("waits for `skiff member add {c}`"));
+    third.wait_for_line(&format!("`etcdctl member add c --peer-urls=http://{c}`"));
     third.wait_for_line("listens on");
     site.ok(&format!("member add {c} --nodes {a} --cluster t/\u{e9}:1 --timeout 30s"));
     read(&mut third);
@@ -189,9 +189,44 @@ fn values_beyond_skiffs_limits_are_adjusted() {
 }
 
 #[test]
-fn a_directory_of_etcd_is_refused_unchanged() {
+fn a_member_is_added_before_its_start_without_the_token_and_exits_when_it_is_removed() {
     let site = Site::new();
-    fs::create_dir_all(site.path("default.etcd/member/wal")).unwrap();
-    site.fails(&format!("etcd {ANY_PORTS}"), 1, "is a data directory of etcd");
-    assert_eq!(fs::read_dir(site.path("default.etcd")).unwrap().count(), 1);
+    let [a, b] = [(); 2].map(|()| format!("http://{}", free_address()));
+    let mut first = spawn(&site, &format!("--listen-peer-urls {a} --initial-cluster-token t"));
+    write(&mut first);
+    let url = url_of(&mut first);
+    let added =
+        call(&url, "cluster/member/add", &format!(r#"{{"peerURLs":["{b}"],"isLearner":true}}"#));
+    let id = &added["member"]["ID"];
+    let by_id = format!(r#"{{"ID":{id}}}"#);
+
+    let existing = format!(
+        "--name b --listen-peer-urls {b} --initial-cluster default={a},b={b} \
+         --initial-cluster-state existing"
+    );
+    let mut second = spawn(&site, &existing);
+    read(&mut second);
+    assert_eq!(&call(&url_of(&mut second), "kv/range", KEY)["header"]["member_id"], id);
+    assert_eq!(call(&url, "cluster/member/list", "{}")["members"][1]["isLearner"], true);
+    call(&url, "cluster/member/promote", &by_id);
+    call(&url, "cluster/member/remove", &by_id);
+    second.wait_for_line("this member was removed from its cluster");
+    second.wait_for_line("stopped");
+    drop(second);
+    let restarted = site.ok(&format!("etcd {ANY_PORTS} {existing}"));
+    assert!(restarted.contains("etcdctl member add"), "{restarted}");
+}
+
+#[test]
+fn every_metrics_url_serves() {
+    let site = Site::new();
+    let addresses = [(); 2].map(|()| free_address());
+    let urls = format!("http://{},http://{}", addresses[0], addresses[1]);
+    let mut server = spawn(&site, &format!("--listen-metrics-urls {urls}"));
+    write(&mut server);
+    for address in addresses {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", &format!("http://{address}/livez")]);
+        assert_eq!(output_text(&finish(curl)).trim(), "ok");
+    }
 }

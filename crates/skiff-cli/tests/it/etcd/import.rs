@@ -1,0 +1,159 @@
+//! `skiff etcd` in a data directory of etcd.
+//!
+//! etcd 3.5.30 wrote the files in `directories`, as a sole member with one put of the key `k`. It was
+//! then stopped with SIGTERM, or killed. The logs lack the zeros at their ends.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
+
+use super::{
+    KEY, call,
+    command_line::{ANY_PORTS, read, spawn, write},
+    url_of,
+};
+use crate::{common::free_address, site::Site};
+
+const DATABASE: &str = "snap/db";
+const LOG: &str = "wal/0000000000000000-0000000000000000.wal";
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/etcd/directories").join(name)
+}
+
+fn copy(name: &str, to: &Path) {
+    for file in [DATABASE, LOG] {
+        fs::create_dir_all(to.join(file).parent().unwrap()).unwrap();
+        fs::copy(fixture(name).join(file), to.join(file)).unwrap();
+    }
+}
+
+#[track_caller]
+fn assert_unchanged(name: &str, copy: &Path) {
+    for file in [DATABASE, LOG] {
+        assert!(fs::read(fixture(name).join(file)).unwrap() == fs::read(copy.join(file)).unwrap());
+    }
+}
+
+#[track_caller]
+fn assert_refused(site: &Site, text: &str) {
+    let entries = || fs::read_dir(site.path("default.etcd")).unwrap().count();
+    let before = entries();
+    site.fails(&format!("etcd {ANY_PORTS}"), 1, text);
+    assert_eq!(entries(), before);
+}
+
+#[test]
+fn a_stopped_etcd_is_imported_once_and_cannot_start_again() {
+    let site = Site::new();
+    let dir = site.path("default.etcd");
+    copy("stopped", &dir.join("member"));
+    site.ok("etcd --check-config");
+    site.fails("serve --data-dir default.etcd --bootstrap", 1, "start `skiff etcd`");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+
+    let mut server = spawn(&site, "");
+    read(&mut server);
+    write(&mut server);
+    server.wait_for_line("the import is complete");
+    drop(server);
+    assert_unchanged("stopped", &dir.join("member.imported"));
+    assert!(fs::read_to_string(dir.join("member")).unwrap().contains("etcdctl snapshot save"));
+
+    let mut server = spawn(&site, "");
+    assert_eq!(call(&url_of(&mut server), "kv/range", KEY)["kvs"][0]["version"], "2");
+    assert!(!server.lines_so_far().iter().any(|line| line.contains("is not a Skiff file")));
+}
+
+#[test]
+fn an_import_continues_after_a_crash_at_each_step() {
+    let steps: [fn(&Site, &Path); 5] = [
+        // The marker is written, under the name that etcd's files are about to get.
+        |_, dir| {
+            copy("stopped", &dir.join("member"));
+            fs::write(dir.join("member.importing"), "Skiff has").unwrap();
+        },
+        // The files are renamed, on a file system that cannot swap names.
+        |_, dir| copy("stopped", &dir.join("member.importing")),
+        |_, dir| {
+            copy("stopped", &dir.join("member.importing"));
+            fs::write(dir.join("member"), "").unwrap();
+        },
+        // The node has created its own files, but is no member yet.
+        |site, dir| {
+            spawn(site, "--initial-cluster-state existing").wait_for_line("waiting: ");
+            copy("stopped", &dir.join("member.importing"));
+        },
+        |site, dir| {
+            copy("stopped", &dir.join("member"));
+            spawn(site, "").wait_for_line("the import is complete");
+            fs::rename(dir.join("member.imported"), dir.join("member.importing")).unwrap();
+        },
+    ];
+    for prepare in steps {
+        let site = Site::new();
+        let dir = site.path("default.etcd");
+        prepare(&site, &dir);
+        let mut server = spawn(&site, "");
+        read(&mut server);
+        server.wait_for_line("the import is complete");
+        assert!(dir.join("member").is_file());
+        assert_unchanged("stopped", &dir.join("member.imported"));
+    }
+}
+
+#[test]
+fn a_directory_that_may_lack_writes_is_refused_unchanged() {
+    let site = Site::new();
+    let files = site.path("default.etcd/member");
+    copy("killed", &files);
+    assert_refused(&site, "may lack acknowledged writes");
+    assert_unchanged("killed", &files);
+
+    copy("stopped", &files);
+    // Windows would not let the node read a locked file either, but reports that differently.
+    if cfg!(unix) {
+        let running = File::open(files.join(DATABASE)).unwrap();
+        running.lock().unwrap();
+        assert_refused(&site, "stop etcd");
+        running.unlock().unwrap();
+    }
+    fs::write(files.join(LOG), "text").unwrap();
+    assert_refused(&site, "cannot read etcd's log");
+    fs::remove_file(files.join(LOG)).unwrap();
+    assert_refused(&site, "it has no files");
+    fs::write(files.join(DATABASE), "text").unwrap();
+    assert_refused(&site, "no valid meta page");
+}
+
+#[test]
+fn a_directory_with_both_stores_is_refused() {
+    let site = Site::new();
+    write(&mut spawn(&site, ""));
+    let files = site.path("default.etcd/member");
+    fs::remove_file(&files).unwrap();
+    copy("stopped", &files);
+    assert_refused(&site, "holds two stores");
+    site.fails("serve --data-dir default.etcd --etcd 127.0.0.1:0", 1, "holds two stores");
+}
+
+#[test]
+fn restores_of_one_snapshot_on_several_members_find_each_other() {
+    let site = Site::new();
+    fs::copy(fixture("stopped").join(DATABASE), site.path("db")).unwrap();
+    let members = ["a", "b"].map(|name| (name, free_address()));
+    let initial =
+        members.clone().map(|(name, address)| format!("{name}=http://{address}")).join(",");
+    let mut servers = members.map(|(name, address)| {
+        let directory = format!("--data-dir {name}.etcd");
+        site.ok(&format!(
+            "restore db --skip-hash-check {directory} --id r{name} --listen {address}"
+        ));
+        let urls = format!("--listen-peer-urls http://{address} --initial-cluster {initial}");
+        spawn(&site, &format!("--name {name} {urls}"))
+    });
+    for server in &mut servers {
+        server.wait_for_line("they are two clusters with separate data");
+    }
+}
