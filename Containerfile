@@ -8,11 +8,17 @@ WORKDIR /skiff
 COPY . .
 RUN cargo build --release --locked -p skiff-cli && release/rootfs target/release/skiff /rootfs
 
-# Takes the place of etcd's image, and so has its user, directory and command. Deployments of etcd
+FROM rust:1-bookworm AS tools
+WORKDIR /skiff
+COPY . .
+RUN apt-get update && release/etcd-tools /rootfs
+
+# Takes the place of etcd's image, and so has its tools, user, directory and command. Deployments of etcd
 # mount volumes and keys that only root can use, and their commands begin with the program's name.
 FROM scratch AS skiff-etcd
-LABEL org.opencontainers.image.title=skiff-etcd org.opencontainers.image.licenses="MIT OR Apache-2.0"
+LABEL org.opencontainers.image.title=skiff-etcd org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /rootfs /
+COPY --from=tools /rootfs /
 ENV PATH=/usr/local/bin:/usr/bin
 USER 0:0
 WORKDIR /var/lib/etcd

@@ -7,8 +7,8 @@ from harness import Workspace, require, verified, wait_for
 from runtime import Container, Runtime, Spec
 from settings import APISIX, MILVUS
 
-# The migration guide gives this in place of `etcdctl endpoint health`.
-HEALTH_CHECK = ["skiff", "status", "--nodes=127.0.0.1:2380", "--cluster=etcd-cluster"]
+# As in the Compose file of Milvus.
+HEALTH_CHECK = ["etcdctl", "endpoint", "health"]
 
 
 def write_recreate_read(workspace: Workspace, runtime: Runtime, spec: Spec, volume: str) -> None:
@@ -35,6 +35,9 @@ def write_recreate_read(workspace: Workspace, runtime: Runtime, spec: Spec, volu
     container = start()
     found = workspace.run([*etcdctl, "get", "k"]).split()
     require(found == ["k", spec.name], f"a new container of {spec.name} has {found}")
+    snapshot = f"{volume}/snapshot.db"
+    for command in (["etcdctl", "snapshot", "save"], ["etcdutl", "snapshot", "status"]):
+        require(runtime.execute(container, [*command, snapshot]), f"{command} failed in the image")
     runtime.stop(container, "KILL")
     verified(f"{spec.name}: a new container finds the data on root's volume at {volume}")
 
@@ -48,7 +51,5 @@ def run(workspace: Workspace, image: Path) -> None:
         write_recreate_read(workspace, runtime, spec, volume)
 
     check("milvus", f"etcd {MILVUS.flags}", MILVUS.variables, "/etcd")
-    # Bitnami's image sets the directory itself, so the migration guide adds this variable.
-    directory = {"ETCD_DATA_DIR": "/bitnami/etcd/data"}
-    check("apisix", "", APISIX.variables | directory, "/bitnami/etcd")
+    check("apisix", "", APISIX.variables, "/bitnami/etcd")
     check("full-path", "/usr/local/bin/etcd", APISIX.variables, "/var/lib/etcd")
