@@ -80,8 +80,10 @@ def milvus(workspace: Workspace, server: Server) -> None:
 
 def apisix(workspace: Workspace, server: Server) -> None:
     host, client = create_hosts(workspace, server, ["etcd", "client"])
+    host.shell("mkdir -p /bitnami/etcd")
     write_restart_read([Member(host, settings.APISIX, "http://etcd:2379")], client)
-    require(host.shell("ls default.etcd"), "the data is not in etcd's default directory")
+    # Without the scripts of Bitnami's image, etcd itself ignores the volume.
+    require(server.is_etcd or host.shell("ls /bitnami/etcd"), "the data is not on the volume")
 
 
 def envtest(workspace: Workspace, server: Server) -> None:

@@ -113,7 +113,7 @@ def start_members(hosts: list[Host]) -> list[StaticPod]:
 
 def local(workspace: Workspace, server: Server) -> None:
     host = prepare(workspace, server)[-1]
-    host.shell(documented("One control plane", GUIDE))
+    host.shell(documented("Local members", GUIDE))
     init(host)
     (member,) = start_members([host])
     control_plane = ControlPlane(host)

@@ -28,25 +28,23 @@ class Guide:
         ports = {}
         for number, node in enumerate(self.cluster.nodes, 1):
             ports[f":{number}2379"] = node.client_port
-            ports[f":{number}2380"] = ports[f":700{number}"] = node.peer_port
-        section = GUIDE.read_text().split("## From etcd to Skiff\n")[1]
+            ports[f":{number}2380"] = node.peer_port
+        section = GUIDE.read_text().split("### By snapshot\n")[1].split("\n## ")[0]
         text = re.sub(r":\d{4,5}", lambda port: f":{ports[port[0]]}", section)
-        self._blocks = iter(re.findall(r"```sh\n(.*?)\s*```", text, re.DOTALL))
+        blocks = re.findall(r"```sh\n(.*?)\s*```", text, re.DOTALL)
+        # The way back has the same steps, with the other program and other directories.
+        back = [block.replace("skiff etcd", "etcd").replace("dir new", "dir back") for block in blocks]
+        self._blocks = iter(blocks + back)
 
     def move(self, target: str) -> None:
-        """Follows the next half of the guide. The clients must be stopped."""
+        """Follows the guide, to Skiff or back. The clients must be stopped."""
         before = wait_for("the last writes", self._settled_contents)
         self._workspace.run(["bash", "-ec", next(self._blocks)])
         for node in self.cluster.nodes:
             self.cluster.processes[node].kill()
-        nodes = iter(self.cluster.nodes)
-        for line in next(self._blocks).splitlines():
-            if line.endswith("&"):
-                node, command = next(nodes), line[:-1].split()
-                process = self._workspace.spawn(f"{target}-{node.name}", command)
-                self.cluster.processes[node] = process
-            else:
-                self._workspace.run(line.split())
+        for node, line in zip(self.cluster.nodes, next(self._blocks).splitlines(), strict=True):
+            command = line.removesuffix("&").split()
+            self.cluster.processes[node] = self._workspace.spawn(f"{target}-{node.name}", command)
         self.cluster.wait_until_healthy()
         require_equal(self._contents(), before, f"the contents of {target}")
         verified(f"{target} has the same revision, and the same {len(before) - 1} keys and leases")
