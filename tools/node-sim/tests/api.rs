@@ -12,6 +12,7 @@ use std::{
 const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
 const DEPRECATED: &str = "a deprecated name of a method that is used";
+const IMPORT: &str = "internal; only the program imports etcd's files, and its tests cover that";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
 const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
@@ -19,7 +20,9 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::adopt_state", "every instance begins empty or from a backup"),
     ("Builder::checkpoint_after", DEPRECATED),
     ("Builder::id_generator", "the operator refers to servers by their names"),
+    ("Builder::imported_state", IMPORT),
     ("Builder::machine_version", "internal; the tests of the Node.js package cover it"),
+    ("Builder::members_before_import", IMPORT),
     ("Builder::startup_delay", "internal; only the program sets it, and its tests cover it"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),

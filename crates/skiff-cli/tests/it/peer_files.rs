@@ -17,7 +17,8 @@ const CERTIFICATES: &str = r#"
         openssl req -x509 -config /dev/null -key "$name.key" -subj "/CN=$name" -out "$name.crt" "$@"; }
     by() { ca=$1; shift; issue "$@" -CA "$ca.crt" -CAkey "$ca.key"; }
     authority='-addext basicConstraints=critical,CA:TRUE'
-    host="-addext subjectAltName=critical,IP:$HOST"
+    # A connection to any loopback address comes from 127.0.0.1.
+    host="-addext subjectAltName=critical,IP:$HOST,IP:127.0.0.1"
     both='-addext extendedKeyUsage=serverAuth,clientAuth'
     for name in ca a; do openssl genrsa -traditional -out $name.key 2048; done
     issue ca $authority; issue other-ca $authority; by ca middle $authority

@@ -73,7 +73,7 @@ impl WalSummary {
     /// The index of a change that the database lacks, if there is one.
     #[must_use]
     pub fn missing_change(&self) -> Option<u64> {
-        self.unapplied.or((self.snapshot > self.applied).then_some(self.snapshot))
+        self.unapplied.or_else(|| (self.snapshot > self.applied).then_some(self.snapshot))
     }
 
     pub(super) const fn member_id(&self) -> u64 {
@@ -86,9 +86,8 @@ impl WalSummary {
     ///
     /// If the file is unreadable, truncated or corrupt. A clean stop leaves no torn record.
     pub fn read_file(&mut self, mut file: impl Read) -> io::Result<()> {
-        let mut checksum = match read_record(&mut file)? {
-            Some(Record { kind: CHECKSUM, checksum, .. }) => checksum,
-            _ => return Err(invalid("it does not begin with a checksum")),
+        let Some(Record { kind: CHECKSUM, mut checksum, .. }) = read_record(&mut file)? else {
+            return Err(invalid("it does not begin with a checksum"));
         };
         while let Some(record) = read_record(&mut file)? {
             checksum = crc32c_append(checksum, &record.data);
@@ -210,7 +209,7 @@ mod tests {
         let mut zeroed = log.clone();
         zeroed[last..last + 8].fill(0);
         assert!(missing(1, &zeroed).is_err());
-        let mut flipped = log.clone();
+        let mut flipped = log;
         let data = flipped.iter().rposition(|byte| *byte == b'b').unwrap();
         flipped[data] = b'c';
         assert!(missing(1, &flipped).is_err());

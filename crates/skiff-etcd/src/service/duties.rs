@@ -118,7 +118,7 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
 /// leader does not postpone compaction.
 async fn compact(backend: &Backend, settings: &Settings) {
     let Some(retention) = settings.retention else { return std::future::pending().await };
-    let interval = settings.compaction_interval.unwrap_or(match retention {
+    let interval = settings.compaction_interval.unwrap_or_else(|| match retention {
         Retention::Age(age) => CHECK_INTERVAL.max(age / 100),
         Retention::Revisions(_) => CHECK_INTERVAL,
     });

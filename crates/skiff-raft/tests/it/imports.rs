@@ -35,7 +35,7 @@ async fn unequal_or_missing_imports_create_none() {
     for hashes in [[7, 7, 8], [8, 7, 7], [0, 7, 7], [7, 0, 7], [0, 0, 7]] {
         let nodes = start(hashes).await;
         sleep(Duration::from_secs(60)).await;
-        for node in nodes {
+        for node in &nodes {
             let status = node.status().await;
             assert_eq!(status.instance, None, "{hashes:?}");
             let reasons = status.waiting_for.join("\n");

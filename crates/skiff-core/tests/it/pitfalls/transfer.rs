@@ -62,6 +62,7 @@ fn the_catch_up_allows_for_large_entries_that_no_quorum_has() {
 #[test]
 fn large_entries_that_a_quorum_has_do_not_prolong_the_catch_up() {
     let mut cluster = transfer_behind_a_large_command();
+    cluster.settle();
     cluster.persist(C);
     cluster.run(400);
     assert_eq!(failure(&cluster, A), Some(TransferFailure::Behind));
