@@ -227,6 +227,7 @@ impl Service {
         // The slot is taken first, so that the limit also bounds the calls that wait below.
         let slot = Arc::clone(&self.calls).try_acquire_owned();
         let slot = slot.map_err(|_| Error::TooManyRequests)?;
+        self.health.check_not_split()?;
         if needs_leader && self.backend.node.leader().is_none() {
             Box::pin(self.health.await_leader(&self.backend)).await?;
         }

@@ -4,10 +4,13 @@ use std::{mem, time::Duration};
 
 use skiff::{Condition, Impact, NodeStanding, Status};
 use tokio::{sync::watch, time::timeout};
+use tonic::Code;
 
 use super::{Backend, Service, telemetry::CORRUPT};
 use crate::{error::Error, proto::AlarmType};
 
+/// The code of the node's condition for another instance of its cluster.
+const TWO_INSTANCES: &str = "two-instances";
 /// Calls that need a leader fail after this long without one. An ordinary election is shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -17,6 +20,8 @@ enum State {
     Leaderless,
     /// The node was removed, superseded or has lost its data, so its store will not change again.
     Out,
+    /// Another instance of the cluster runs at the members' addresses, so clients may reach either.
+    Split,
     /// The server is draining its connections, or the node has stopped. This state is final.
     Stopped,
 }
@@ -25,6 +30,10 @@ impl State {
     const fn is_serving(self) -> bool {
         matches!(self, Self::Up | Self::Leaderless)
     }
+}
+
+fn is_split(status: &Status) -> bool {
+    status.conditions.iter().any(|one| one.code == TWO_INSTANCES && one.impact == Impact::Unready)
 }
 
 #[derive(Debug)]
@@ -39,7 +48,9 @@ impl Health {
     pub(super) async fn follow(&self, backend: &Backend) -> Option<()> {
         let mut statuses = backend.node.watch();
         let is_member = |status: &Status| {
-            status.standing() == NodeStanding::Member && status.superseded_by.is_none()
+            status.standing() == NodeStanding::Member
+                && status.superseded_by.is_none()
+                && !is_split(status)
         };
         let has_leader = |status: &Status| status.leader.is_some() && is_member(status);
         let is_decided = |status: &Status| has_leader(status) || !is_member(status);
@@ -49,9 +60,12 @@ impl Health {
             if timeout(LEADERLESS_TIMEOUT, statuses.wait_for(is_decided)).await.is_err() {
                 self.set(State::Leaderless);
             }
-            if !is_member(&statuses.wait_for(is_decided).await?) {
-                self.set(State::Out);
-                statuses.wait_for(has_leader).await?;
+            let mut status = statuses.wait_for(is_decided).await?;
+            while !has_leader(&status) {
+                let was_split = is_split(&status);
+                self.set(if was_split { State::Split } else { State::Out });
+                status =
+                    statuses.wait_for(|new| has_leader(new) || is_split(new) != was_split).await?;
             }
             self.set(State::Up);
         }
@@ -64,6 +78,17 @@ impl Health {
 
     pub(super) fn stop(&self) {
         self.0.send_replace(State::Stopped);
+    }
+
+    /// Refuses calls during a split. etcd's clients and tools do not read the readiness probe, and
+    /// would write to both instances.
+    pub(super) fn check_not_split(&self) -> Result<(), Error> {
+        if *self.0.borrow() != State::Split {
+            return Ok(());
+        }
+        let reason = "skiff: two instances of this cluster are running, with separate data; stop the \
+                      nodes of one, as `skiff doctor` explains";
+        Err(Error::other(Code::Unavailable, reason))
     }
 
     /// Waits out an ordinary election. Clients reconnect during one, and a refusal would end their
@@ -84,7 +109,7 @@ impl Health {
             let is_over = |state: &State| match state {
                 State::Up => false,
                 State::Leaderless => needs_leader,
-                State::Out | State::Stopped => true,
+                State::Out | State::Split | State::Stopped => true,
             };
             match state.wait_for(is_over).await.as_deref() {
                 // The Go client gives a watch up after this error, and resumes it after the other.

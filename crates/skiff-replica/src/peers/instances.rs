@@ -157,9 +157,13 @@ impl Peers {
         let theirs = InstanceId(shown.instance);
         let has_address = member_at(&shown.membership, &local.settings.address).is_some();
         let has_name = member_named(&shown.membership, &local.identity.name).is_some();
-        let is_rival = shown.cluster == local.identity.cluster
-            && theirs != ours
-            && !Lineage::of(ours).is_later_than(Lineage::of(theirs));
+        let lineage = Lineage::of(ours);
+        // An import does not record the cluster that its data came from, so it has replaced none.
+        let is_outdated = match lineage.is_import() {
+            true => lineage.supersedes(Lineage::of(theirs)),
+            false => lineage.is_later_than(Lineage::of(theirs)),
+        };
+        let is_rival = shown.cluster == local.identity.cluster && theirs != ours && !is_outdated;
         if !is_rival || !(has_address || has_name) {
             return Ok(());
         }
