@@ -27,7 +27,7 @@ use std::{
 };
 
 use anyhow::Context;
-use skiff_etcd::DirectoryImport;
+use skiff_etcd::{DirectoryError, DirectoryImport};
 use skiff_wal::portable;
 
 use crate::{
@@ -93,7 +93,13 @@ impl Directory {
             return Err(refuse(&"another process has its database open; stop etcd with SIGTERM"));
         }
         let wal = wal_dir.map_or_else(|| files.join("wal"), Path::to_owned);
-        let content = DirectoryImport::read(&lock, &path, &wal).map_err(|error| refuse(&error))?;
+        let content = DirectoryImport::read(&lock, &path, &wal).map_err(|error| match error {
+            DirectoryError::Behind { .. } | DirectoryError::Log { .. } => refuse(&format_args!(
+                "{error}. Where Skiff waits on another member, stop it, and follow the text in the \
+                 file `member` there"
+            )),
+            _ => refuse(&error),
+        })?;
         if content.own.as_ref().is_some_and(|own| own.is_learner) {
             return Err(refuse(
                 &"this member is a learner, and only voters create the new cluster; once they run, \

@@ -11,14 +11,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use bytes::Bytes;
 use serde::Deserialize;
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Export, Import, ImportError, WalSummary, bolt::Reader, corrupt};
 
-const SAVE_AND_RESTORE: &str = "or save a snapshot of a running member, and restore it with \
-                                `etcdutl snapshot restore`";
+/// A member applies the rest of its log only once it has a leader.
+const RESTART_ETCD: &str = "start etcd on all members, and stop them together with SIGTERM; or save a \
+                            snapshot of a running member, and restore it with `etcdutl snapshot \
+                            restore`";
 
 /// The content of etcd's data directory. Internal: it is not part of the API.
 #[derive(Clone, Debug)]
@@ -63,8 +66,7 @@ pub enum DirectoryError {
     },
     /// The log cannot be read, so it may have further writes.
     #[error(
-        "cannot read etcd's log at {}: {source}; start etcd and stop it with SIGTERM, \
-         {SAVE_AND_RESTORE}",
+        "cannot read etcd's log at {}: {source}; {RESTART_ETCD}",
         path.display()
     )]
     Log {
@@ -76,7 +78,7 @@ pub enum DirectoryError {
     /// The log has a change that the database lacks.
     #[error(
         "etcd's log has entry {index}, but its database ends at entry {applied} and may lack \
-         acknowledged writes; start etcd and stop it with SIGTERM, {SAVE_AND_RESTORE}"
+         acknowledged writes; {RESTART_ETCD}"
     )]
     Behind {
         /// The change.
@@ -84,12 +86,23 @@ pub enum DirectoryError {
         /// The last entry in the database.
         applied: u64,
     },
+    /// The cluster has continued without this member.
+    #[error(
+        "member {id:x} was removed from etcd's cluster, so its data is outdated; to add it again, run \
+         `etcdctl member add`, and start it with the printed settings and an empty data directory"
+    )]
+    Removed {
+        /// etcd's ID of the member.
+        id: u64,
+    },
 }
 
 /// The rows of the database that describe its place in the cluster.
 struct Standing {
     applied: u64,
     members: Vec<FormerMember>,
+    /// The IDs of removed members, in hexadecimal.
+    removed: Vec<Bytes>,
 }
 
 impl DirectoryImport {
@@ -97,24 +110,28 @@ impl DirectoryImport {
     ///
     /// # Errors
     ///
-    /// If either is unreadable or corrupt, or the database is behind the log.
+    /// If either is unreadable or corrupt, the database is behind the log, or the member was removed.
     pub fn read(file: &File, path: &Path, wal: &Path) -> Result<Self, DirectoryError> {
         let unusable = |source| DirectoryError::Database { path: path.to_owned(), source };
-        let Standing { applied, mut members } = read_standing(file).map_err(unusable)?;
+        let Standing { applied, mut members, removed } = read_standing(file).map_err(unusable)?;
         let log = read_log(wal, applied)?;
+        let id = log.member_id();
+        let own = members.extract_if(.., |member| member.id == id).next();
+        if own.is_none() && removed.contains(&format!("{id:x}").into()) {
+            return Err(DirectoryError::Removed { id });
+        }
         if let Some(index) = log.missing_change() {
             return Err(DirectoryError::Behind { index, applied });
         }
         let import = Import::read(file, false).map_err(unusable)?;
         let hash = hash(&import).map_err(|error| unusable(error.into()))?;
-        let own = members.extract_if(.., |member| member.id == log.member_id()).next();
         Ok(Self { import, hash, own, others: members })
     }
 }
 
 fn read_standing(file: &File) -> Result<Standing, ImportError> {
     let mut database = Reader::open(file, file.metadata()?.len())?;
-    let mut standing = Standing { applied: 0, members: Vec::new() };
+    let mut standing = Standing { applied: 0, members: Vec::new(), removed: Vec::new() };
     database.rows("meta", |key, value| {
         if key == "consistent_index" {
             standing.applied = u64::from_be_bytes(value[..].try_into().map_err(corrupt)?);
@@ -123,6 +140,10 @@ fn read_standing(file: &File) -> Result<Standing, ImportError> {
     })?;
     database.rows("members", |_, value| {
         standing.members.push(serde_json::from_slice(&value).map_err(corrupt)?);
+        Ok(())
+    })?;
+    database.rows("members_removed", |id, _| {
+        standing.removed.push(id);
         Ok(())
     })?;
     Ok(standing)

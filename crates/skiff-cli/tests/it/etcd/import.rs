@@ -1,11 +1,12 @@
 //! `skiff etcd` in a data directory of etcd.
 //!
 //! etcd 3.5.30 wrote the files in `directories`, as a sole member with one put of the key `k`. It was
-//! then stopped with SIGTERM, or killed. The logs lack the zeros at their ends.
+//! then stopped with SIGTERM, or killed, or removed after a second member had joined. The logs lack the zeros at their ends.
 
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use super::{
@@ -13,7 +14,10 @@ use super::{
     command_line::{ANY_PORTS, read, spawn, write},
     url_of,
 };
-use crate::{common::free_address, site::Site};
+use crate::{
+    common::{Server, eventually, finish, free_address, output_text, such_that},
+    site::Site,
+};
 
 const DATABASE: &str = "snap/db";
 const LOG: &str = "wal/0000000000000000-0000000000000000.wal";
@@ -128,6 +132,42 @@ fn a_directory_that_may_lack_writes_is_refused_unchanged() {
 }
 
 #[test]
+fn the_directory_of_a_removed_member_is_refused() {
+    let site = Site::new();
+    copy("removed", &site.path("default.etcd/member"));
+    assert_refused(&site, "was removed from etcd's cluster");
+}
+
+#[test]
+fn an_import_beside_a_running_cluster_that_lists_its_address_serves_nobody() {
+    let site = Site::new();
+    let members = ["a", "b", "c"].map(|name| (name, free_address()));
+    let initial =
+        members.clone().map(|(name, address)| format!("{name}=http://{address}")).join(",");
+    let flags = members.map(|(name, address)| {
+        format!("--name {name} --listen-peer-urls http://{address} --initial-cluster {initial}")
+    });
+    let [mut first, mut second, _third] = flags.each_ref().map(|flags| spawn(&site, flags));
+    write(&mut first);
+    drop(first);
+
+    copy("stopped", &site.path("restored/member"));
+    let mut restored = spawn(&site, &format!("{} --data-dir restored", flags[0]));
+    assert_split(&mut restored);
+    write(&mut second);
+}
+
+#[track_caller]
+fn assert_split(server: &mut Server) {
+    let url = url_of(server);
+    eventually("a refused call", || {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", "--data", KEY, &format!("{url}/v3/kv/range")]);
+        such_that(output_text(&finish(curl)), |text| text.contains("two instances"))
+    });
+}
+
+#[test]
 fn a_directory_with_both_stores_is_refused() {
     let site = Site::new();
     write(&mut spawn(&site, ""));
@@ -155,5 +195,6 @@ fn restores_of_one_snapshot_on_several_members_find_each_other() {
     });
     for server in &mut servers {
         server.wait_for_line("they are two clusters with separate data");
+        assert_split(server);
     }
 }
