@@ -65,6 +65,7 @@ Usage: etcd [FLAGS]
 
   --check-config  Print the resulting options of `skiff serve`, and exit
   --rejoin        If this member was removed or has diverged, rejoin as a new node
+  --wait          The same as --initial-cluster-state existing
   --version       Print the version
   -h, --help      Print this help
 
@@ -108,6 +109,10 @@ async fn load(mut input: Input) -> Result<(Flags, EtcdMode), Failure> {
     }
     if env::var_os(bitnami::VARIABLE).is_some() {
         bitnami::choose_directory(&mut input, Path::new("/"));
+    }
+    if input.waits {
+        let state = Value::new("existing", Source::Flag("wait".to_owned()));
+        input.values.insert("initial-cluster-state", state);
     }
     input.is_dual_stack = is_dual_stack();
     let stored = Stored::read(&input);

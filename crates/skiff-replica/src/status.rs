@@ -452,9 +452,9 @@ impl fmt::Display for Waiting {
                 "no peers are configured: add peers, or bootstrap a single-node cluster",
             ),
             Self::BootstrapForbidden => f.write_str(
-                "this node has no data and bootstrapping is forbidden: check that its volume is \
-                 mounted, or add it to a running cluster with `skiff member add`. A new cluster \
-                 needs `skiff init` first, on a new directory",
+                "this node has no data and bootstrapping is forbidden, so it waits to be added to a \
+                 running cluster, as by `skiff member add`. If it was a member, check that its \
+                 volume is mounted. A new cluster needs `skiff init` first, on a new directory",
             ),
             Self::OtherImport { name, address } => write!(
                 f,

@@ -38,8 +38,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, NodeStanding, ReplicaError, Role, Snapshots, StartError, Status, Tls,
-    storage::StoreError,
+    Builder, Node, NodeError, NodeStanding, ReplicaError, ReplicaStartError, Role, Snapshots,
+    StartError, Status, Tls, storage::StoreError,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -136,7 +136,7 @@ pub(crate) async fn run(
                 None => serve_clients(node, drain).await,
             };
             if let Some(mode) = &etcd_mode {
-                mode.begin_import()?;
+                mode.prepare_directory(&config.args)?;
             }
             let etcd = Some(Arc::clone(&server));
             serve(&config, reloaded, tls.as_ref(), machine, front_end, etcd).await
@@ -254,6 +254,11 @@ async fn run_node<M: Snapshots>(
             return Ok(false);
         }
     };
+    let is_removed = matches!(started, Err(StartError::Replica(ReplicaStartError::Removed { .. })));
+    if is_removed && args.stop_when_removed {
+        logging::status(REMOVED);
+        return Ok(false);
+    }
     let node = started.map_err(|error| start_error(args, error))?;
     current.send_replace(Some(node.clone()));
     logging::status(format_args!(

@@ -53,7 +53,8 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
         Finding::critical("no-response", problem, survey.remedy(remedy, command))
     } else {
         let remedy = "check that the addresses are peer ports, not etcd or metrics ports, and give \
-                      those of more members. If the nodes are stopped, start each with its usual \
+                      those of more members. A node that refuses a certificate logs the reason. If the \
+                      nodes are stopped, start each with its usual \
                       options";
         Finding::critical("no-response", problem, survey.remedy(remedy, Command::Serve("")))
     })

@@ -227,7 +227,8 @@ fn set_first_start(
             out.set("no-bootstrap", state.with(true));
             format!(
                 "the initial cluster state is `existing`, so this node waits until it is added; if \
-                 it is not yet, run `etcdctl member add {} --peer-urls={}://{}`",
+                 it is not yet, run `etcdctl member add {} --peer-urls={}://{}`. If it has lost its \
+                 data, first remove the old member with `etcdctl member remove`",
                 crate::output::quoted(input.name().text),
                 own.scheme(),
                 own.to_dial()
@@ -242,7 +243,11 @@ fn set_first_start(
             out.set("peers", list.with(addresses.join(",")));
             let others = members.others.iter();
             let others: Vec<_> = others.map(|(name, url)| format!("`{name}` at {url}")).collect();
-            format!("a new cluster needs every initial member to be up: {}", others.join(", "))
+            format!(
+                "a new cluster needs every initial member to be up: {}. If the cluster exists, and \
+                 this member has lost its data, run `etcdctl member remove` and `etcdctl member add`",
+                others.join(", ")
+            )
         }
         _ => return Err(state.expected("`new` or `existing`")),
     };

@@ -5,8 +5,11 @@ use std::{cell::RefCell, pin::pin};
 use skiff::{Builder, Node, NodeStanding};
 use skiff_etcd::Store;
 
-use super::directory::{Directory, Found};
-use crate::error::Failure;
+use super::{
+    directory::{Directory, Found},
+    stored::rename_waiting_node,
+};
+use crate::{config::Serve, error::Failure};
 
 pub(crate) struct EtcdMode {
     pub(super) directory: Directory,
@@ -18,7 +21,10 @@ pub(crate) struct EtcdMode {
 
 impl EtcdMode {
     /// Must precede the first node, and follow all checks of the configuration.
-    pub(crate) fn begin_import(&self) -> Result<(), Failure> {
+    pub(crate) fn prepare_directory(&self, args: &Serve) -> Result<(), Failure> {
+        let name = args.id.as_deref().unwrap_or_default();
+        rename_waiting_node(&self.directory.0, &args.cluster, name)
+            .map_err(|error| Failure::start(error.into()))?;
         if self.import.borrow().is_none() {
             return Ok(());
         }

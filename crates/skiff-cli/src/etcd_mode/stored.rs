@@ -2,8 +2,12 @@
 
 use std::path::Path;
 
-use skiff::{Standing, core::NodeId, storage::Identity};
-use skiff_wal::inspect::inspect;
+use skiff::{
+    Standing,
+    core::NodeId,
+    storage::{Identity, Opening, Persistence, Store, StoreError},
+};
+use skiff_wal::{DiskPersistence, inspect::inspect};
 
 use super::input::Input;
 use crate::machine;
@@ -41,6 +45,24 @@ pub(super) fn cluster_of_waiting_node(dir: &Path) -> Option<String> {
     let found = inspect(dir).ok()?;
     let identity = found.identity().ok()??;
     is_waiting(identity).then(|| identity.cluster.clone())
+}
+
+/// Gives new names to a node that has never been a member. A wrong token or name is a common reason
+/// for its wait, and its directory would refuse the corrected one.
+pub(super) fn rename_waiting_node(dir: &Path, cluster: &str, name: &str) -> Result<(), StoreError> {
+    let Ok(found) = inspect(dir) else { return Ok(()) };
+    let Ok(Some(stored)) = found.identity() else { return Ok(()) };
+    if !is_waiting(stored) || (stored.cluster == cluster && stored.name == name) {
+        return Ok(());
+    }
+    let opening = Opening { cluster: stored.cluster.clone(), ..Opening::default() };
+    drop(found);
+    let Store { identity, mut log, .. } = DiskPersistence::new(dir).open(&opening)?;
+    // Another process may have changed the directory before it was locked.
+    if !is_waiting(&identity) {
+        return Ok(());
+    }
+    log.identify(&Identity { cluster: cluster.to_owned(), name: name.to_owned(), ..identity })
 }
 
 fn is_waiting(identity: &Identity) -> bool {

@@ -13,7 +13,7 @@ pub(super) const ANY_PORTS: &str =
 
 /// Later flags in `flags` override the ports.
 pub(super) fn spawn(site: &Site, flags: &str) -> Server {
-    Server::spawn(site.command(&format!("etcd {ANY_PORTS} {flags}")))
+    Server::spawn(site.command(format!("etcd {ANY_PORTS} {flags}").trim_end()))
 }
 
 #[track_caller]
@@ -207,7 +207,9 @@ fn a_member_is_added_before_its_start_without_the_token_and_exits_when_it_is_rem
     let mut second = spawn(&site, &existing);
     read(&mut second);
     assert_eq!(&call(&url_of(&mut second), "kv/range", KEY)["header"]["member_id"], id);
-    assert_eq!(call(&url, "cluster/member/list", "{}")["members"][1]["isLearner"], true);
+    let listed = call(&url, "cluster/member/list", "{}");
+    let member = listed["members"].as_array().unwrap().iter().find(|one| one["ID"] == *id);
+    assert_eq!(member.unwrap()["isLearner"], true);
     call(&url, "cluster/member/promote", &by_id);
     call(&url, "cluster/member/remove", &by_id);
     second.wait_for_line("this member was removed from its cluster");
@@ -215,6 +217,16 @@ fn a_member_is_added_before_its_start_without_the_token_and_exits_when_it_is_rem
     drop(second);
     let restarted = site.ok(&format!("etcd {ANY_PORTS} {existing}"));
     assert!(restarted.contains("etcdctl member add"), "{restarted}");
+}
+
+#[test]
+fn a_restart_corrects_the_token_and_the_name_of_a_node_that_has_only_waited() {
+    let site = Site::new();
+    let wrong = "--data-dir d --name wrong --initial-cluster-token wrong --wait";
+    spawn(&site, wrong).wait_for_line("waiting: ");
+    let mut server = spawn(&site, "--data-dir d --name a --initial-cluster-token t");
+    server.wait_for_line("node `a` of cluster `t`");
+    write(&mut server);
 }
 
 #[test]
