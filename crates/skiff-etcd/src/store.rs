@@ -61,6 +61,8 @@ mod record;
 mod reservations;
 mod snapshot;
 mod summary;
+#[cfg(test)]
+mod testing;
 pub(crate) mod validate;
 
 use std::{fmt, sync::Arc};

@@ -12,15 +12,19 @@
 //! watches have new changes. Such a watch gets a cursor, a position in the history, and is *behind*
 //! until the cursor reaches the end. For example, a watch from an old revision starts behind, and
 //! catches up in bounded steps that alternate with those of the stream's other watches. It then
-//! loses its cursor, and takes no step until the hub reports it again.
+//! loses its cursor, and takes no step until the hub reports it again. A step skips the changes to
+//! other keys, so the cost of a watch follows its events, and not the length of the history.
 //!
 //! A *progress response* has no events. It tells the client that it has all events up to a
 //! revision, so that it can resume from there.
 
+mod blocks;
 mod cursor;
 mod events;
 mod hub;
 mod index;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -63,8 +67,7 @@ struct Watch {
     /// The `start_revision` of the request.
     requested: i64,
     wants_progress: bool,
-    /// Whether no event was sent since the last progress interval. A large revision clears this
-    /// even if it yields no event, which delays a progress notification by one interval.
+    /// Whether no event was sent since the last progress interval.
     is_quiet: bool,
     /// A compacted watch keeps its ID until the client cancels it.
     is_compacted: bool,
@@ -296,7 +299,7 @@ impl WatchStream {
     /// therefore never overtake an event. `None` if there is nothing to send, although watches may
     /// still be behind.
     ///
-    /// The watches take steps in turn. A step consists of whole revisions, because a client resumes
+    /// The watches take steps in turn. A step never splits a revision, because a client resumes
     /// after the revision of its last event. A `Budget` limits the changes and bytes of one call,
     /// so that a backlog neither occupies the runtime nor makes a huge response. The last revision
     /// may exceed it.
@@ -329,16 +332,14 @@ impl WatchStream {
                     positions.end
                 }
                 // This revision has too many changes to examine on the runtime, and cannot be
-                // split. It is built alone, on a blocking thread. The result is empty if none of
-                // its changes concerns the watch.
+                // split. It is built alone, on a blocking thread.
                 Step::LargeRevision(positions) if due.is_empty() => {
                     watch.cursor = Some(positions.end);
                     watch.is_quiet = false;
                     self.behind.push_back(id);
                     let filter = Arc::clone(filter);
                     let build = move || Ok(filter.responses(&view, positions, header));
-                    return Ok(Some(Box::pin(self.output.large(build)).await?)
-                        .filter(|all| !all.is_empty()));
+                    return Box::pin(self.output.large(build)).await.map(Some);
                 }
                 // The responses so far are sent first, and the next call starts with this watch.
                 Step::LargeRevision(positions) => {

@@ -11,6 +11,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::Record;
 use crate::proto::{Event, KeyValue, event::EventType};
 
+#[cfg(test)]
+thread_local! {
+    /// The number of changes that this thread has read.
+    static READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// A put or a delete of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
@@ -89,6 +95,14 @@ impl History {
         Self { first, base: Totals { hash, superseded_bytes: 0 }, changes: Vector::new() }
     }
 
+    /// The number of changes that `work` reads from any history.
+    #[cfg(test)]
+    pub(crate) fn count_reads(work: impl FnOnce()) -> u64 {
+        let before = READS.get();
+        work();
+        READS.get() - before
+    }
+
     /// The oldest position that can be read.
     pub(crate) const fn first(&self) -> u64 {
         self.first
@@ -101,6 +115,8 @@ impl History {
 
     /// The change that follows `position`.
     pub(crate) fn get(&self, position: u64) -> Option<&Change> {
+        #[cfg(test)]
+        READS.set(READS.get() + 1);
         self.changes.get(usize::try_from(position.checked_sub(self.first)?).ok()?)
     }
 

@@ -8,13 +8,15 @@
 //!
 //! A client's stream carries many watches, and reads them from a `View`, an unchanging copy of the
 //! history. For each watch, `Filter::step` chooses a bounded range of positions, and
-//! `Filter::responses` then builds the messages for that range.
+//! `Filter::responses` then builds the messages for that range. Both find the watch's changes through
+//! the view's `Blocks`, and skip the others.
 
 use std::ops::Range;
 
 use prost::Message;
 
 use super::{
+    blocks::{Search, Visit},
     events::{Response, event},
     hub::View,
 };
@@ -25,7 +27,7 @@ use crate::{
     store::{Change, Record},
 };
 
-/// A stream examines about this many changes at a time. A revision with more is a large one.
+/// A stream examines about this many changes at a time. A revision that takes more is a large one.
 const STEP_CHANGES: u64 = 2048;
 /// A stream encodes about this many bytes of events at a time.
 const STEP_BYTES: u64 = 64 << 10;
@@ -49,8 +51,8 @@ impl Budget {
     }
 }
 
-/// The next part of the history for a watch. It consists of whole revisions, because clients resume
-/// after the revision of their last event.
+/// The next part of the history for a watch. It has all of the watch's events of a revision or none,
+/// because clients resume after the revision of their last event.
 pub(super) enum Step {
     Changes {
         positions: Range<u64>,
@@ -60,6 +62,15 @@ pub(super) enum Step {
     LargeRevision(Range<u64>),
     /// The history no longer has the next changes.
     Compacted,
+}
+
+/// The revision whose events a step is collecting.
+struct OpenRevision {
+    revision: i64,
+    /// The position of its first event.
+    start: u64,
+    /// The number of changes that the step had examined by then.
+    examined: u64,
 }
 
 /// The changes that a watch reports, and their form.
@@ -108,7 +119,7 @@ impl Filter {
     }
 
     /// Chooses the changes from `position` on that the watch handles next, and charges them to
-    /// `budget`. It takes at least one revision if there is any, so that the watch always advances.
+    /// `budget`. It takes at least one change if there is any, so that the watch always advances.
     pub(super) fn step(&self, view: &View, position: u64, budget: &mut Budget) -> Step {
         let history = &view.history;
         // The watch fails if changes that it needs were released, or if its start was already
@@ -119,28 +130,44 @@ impl Filter {
             return Step::Compacted;
         }
         let start = position.max(history.first());
-        let mut end = start;
-        let mut revision = None;
-        let mut has_events = false;
-        for change in history.between(start..history.end()) {
-            // A step can end only here, before the first change of a revision.
-            if revision.replace(change.revision) != Some(change.revision) {
-                let later = history.get(end + STEP_CHANGES);
-                let is_large = later.is_some_and(|later| later.revision == change.revision);
-                if end > start && (is_large || budget.is_spent()) {
+        let mut search = self.search(view, start..history.end());
+        let spent_before = budget.changes;
+        let mut first_event = None;
+        let mut open: Option<OpenRevision> = None;
+        let mut end = history.end();
+        while let Some(Visit { position, change }) = search.next() {
+            budget.changes = spent_before + search.examined;
+            let revision = change.or_else(|| history.get(position)).map(|one| one.revision);
+            open.take_if(|open| Some(open.revision) != revision);
+            match &open {
+                // A step must not end between two events of a revision.
+                None if position > start && budget.is_spent() => {
+                    end = position;
                     break;
-                } else if is_large {
-                    return Step::LargeRevision(start..history.position_at(change.revision));
                 }
+                Some(large) if search.examined - large.examined >= STEP_CHANGES => {
+                    if first_event == Some(large.start) {
+                        let end = history.position_at(large.revision);
+                        return Step::LargeRevision(large.start..end);
+                    }
+                    // The earlier events go first, and the next step starts with this revision.
+                    end = large.start;
+                    break;
+                }
+                _ => {}
             }
-            end += 1;
-            budget.changes += 1;
-            if self.selects(change) {
-                has_events = true;
+            if let Some(change) = change.filter(|change| self.selects(change)) {
                 budget.bytes += change.cost() + self.previous(change).map_or(0, Record::cost);
+                first_event.get_or_insert(position);
+                open.get_or_insert(OpenRevision {
+                    revision: change.revision,
+                    start: position,
+                    examined: search.examined,
+                });
             }
         }
-        Step::Changes { positions: start..end, has_events }
+        let positions = first_event.unwrap_or(end)..end;
+        Step::Changes { positions, has_events: first_event.is_some() }
     }
 
     /// Builds the responses for the changes at `positions`, which `step` has chosen in this view.
@@ -164,13 +191,15 @@ impl Filter {
             watch_id: self.id,
             ..WatchResponse::default()
         };
-        let select = |change| (self.selects(change), self.previous(change));
+        let selected = || {
+            let changes = self.search(view, positions.clone()).changes();
+            changes.filter(|(_, change)| self.selects(change))
+        };
         // If several watches need the view's newest changes, each event is encoded once for all of
-        // them. `between` returns `None` unless the shared events cover all of `positions`. Their
-        // total size is limited to less than a fragment, so they need no splitting.
-        if let Some(shared) = &view.events
-            && let Some(events) = shared.between(&view.history, positions.clone(), select)
-        {
+        // them. Their total size is limited to less than a fragment, so they need no splitting.
+        if let Some(shared) = view.events.as_ref().filter(|shared| shared.covers(&positions)) {
+            let encoded = |(position, change)| shared.get(position, change, self.previous(change));
+            let events: Vec<_> = selected().map(encoded).collect();
             return if events.is_empty() {
                 Vec::new()
             } else {
@@ -180,7 +209,7 @@ impl Filter {
         let mut responses = Vec::<Response>::new();
         // The size of the events in the last response.
         let mut bytes = 0;
-        for change in view.history.between(positions).filter(|change| self.selects(change)) {
+        for (_, change) in selected() {
             let event = event(change, self.previous(change));
             // The 8 bytes allow for the protobuf tag and length before each event. For a watch that
             // allows no fragments, events count as empty, so that all go into one response.
@@ -204,9 +233,14 @@ impl Filter {
         responses
     }
 
-    fn selects(&self, change: &Change) -> bool {
+    fn search<'a>(&'a self, view: &'a View, positions: Range<u64>) -> Search<'a> {
+        view.blocks.search(&view.history, self.range(), positions)
+    }
+
+    /// Whether the watch reports a change that is in its range.
+    const fn selects(&self, change: &Change) -> bool {
         let is_skipped = if change.is_delete() { self.skips_deletes } else { self.skips_puts };
-        !is_skipped && change.revision >= self.start_revision && self.range().contains(change.key())
+        !is_skipped && change.revision >= self.start_revision
     }
 
     /// The key's record before the change, if the event is to carry it as `prev_kv`. The state

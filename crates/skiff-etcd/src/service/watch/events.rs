@@ -47,25 +47,19 @@ impl SharedEvents {
         Self { first, encodings: changes.map(|_| Default::default()).collect() }
     }
 
-    /// The events between two positions; `None` unless all are covered. `select` returns whether a
-    /// change is reported, and with which `prev_kv`.
-    pub(super) fn between<'a>(
-        &self,
-        history: &'a History,
-        positions: Range<u64>,
-        select: impl Fn(&'a Change) -> (bool, Option<&'a Record>),
-    ) -> Option<Vec<Bytes>> {
-        let index = |position: u64| usize::try_from(position.checked_sub(self.first)?).ok();
-        let encodings = self.encodings.get(index(positions.start)?..index(positions.end)?)?;
-        let events = history.between(positions).zip(encodings).filter_map(|(change, forms)| {
-            let (is_selected, previous) = select(change);
-            let encode = || {
-                let events = vec![event(change, previous)];
-                WatchResponse { events, ..WatchResponse::default() }.encode_to_vec().into()
-            };
-            is_selected.then(|| forms[usize::from(previous.is_some())].get_or_init(encode).clone())
-        });
-        Some(events.collect())
+    pub(super) fn covers(&self, positions: &Range<u64>) -> bool {
+        self.first <= positions.start && positions.end <= self.first + self.encodings.len() as u64
+    }
+
+    /// The encoded event of the change at `position`, which must be covered.
+    pub(super) fn get(&self, position: u64, change: &Change, previous: Option<&Record>) -> Bytes {
+        let encode = || {
+            let events = vec![event(change, previous)];
+            WatchResponse { events, ..WatchResponse::default() }.encode_to_vec().into()
+        };
+        #[expect(clippy::cast_possible_truncation, reason = "it is less than a length")]
+        let forms = &self.encodings[(position - self.first) as usize];
+        forms[usize::from(previous.is_some())].get_or_init(encode).clone()
     }
 }
 

@@ -19,6 +19,7 @@ use slab::Slab;
 use tokio::sync::Notify;
 
 use super::{
+    blocks::Blocks,
     events::SharedEvents,
     index::{Bounds, Index, WatchId},
 };
@@ -28,21 +29,21 @@ use crate::{
     key_range::KeyRange,
     lock,
     service::Backend,
-    store::{Auth, History},
+    store::{Auth, Change, History},
 };
 
 /// The memory for the watches of one node.
 const WATCH_BYTES_MAX: usize = 256 << 20;
 /// The approximate memory of a watch, besides the copies of its range.
 const WATCH_BYTES: usize = 1024;
-
-/// Beyond this many new changes, every watch is woken and examines them itself.
-const MATCHED_CHANGES_MAX: u64 = 65_536;
+/// More new changes at once than this probably come from a snapshot.
+const RESTORED_CHANGES_MIN: u64 = 65_536;
 
 /// The part of the store that watches read. It shares the store's memory, and never changes.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     pub(super) history: History,
+    pub(super) blocks: Arc<Blocks>,
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) auth: Arc<Auth>,
@@ -116,41 +117,41 @@ impl Hub {
         if auth.changes() != view.auth.changes() {
             subscribers.iter().for_each(|(_, subscriber)| subscriber.wake.notify_one());
         }
-        // In a *jump*, the new changes are not looked up: either some are gone, as after the
-        // restore of a snapshot, or they are so many that the lookup would stall the runtime. Every
-        // watch then resumes at `from`, and its stream finds out whether it has missed any.
-        let is_jump = from < history.first() || history.end() - from > MATCHED_CHANGES_MAX;
+        // In a *jump*, the new changes are not all looked up: either some are gone, as after the
+        // restore of a snapshot, or the lookup takes so long that it would stall the runtime. Every
+        // watch then resumes at `from`, and searches the history for its own changes.
+        let has_gap = from < history.first();
+        let mut is_jump = has_gap;
         let mut matches = 0_usize;
+        if !has_gap && !index.is_empty() {
+            // `find` reports a watch once, with the position of its first match.
+            let keys = (from..).zip(history.between(from..history.end()).map(Change::key));
+            let is_complete = index.find(keys, |WatchId { subscription, id }, position| {
+                subscribers[subscription].notify(id, position);
+                matches += 1;
+            });
+            is_jump = !is_complete;
+        }
         if is_jump {
             for (_, subscriber) in subscribers {
                 let ids: Vec<i64> = subscriber.ranges.keys().copied().collect();
                 ids.into_iter().for_each(|id| subscriber.notify(id, from));
             }
-        } else if !index.is_empty() {
-            // A stream sends whole revisions, so each key is paired with the position at which its
-            // revision starts. `find` reports a watch once, with the position of its first match.
-            let mut start = from;
-            let mut revision = 0;
-            let keys = (from..).zip(history.between(from..history.end())).map(|(at, change)| {
-                if mem::replace(&mut revision, change.revision) != change.revision {
-                    start = at;
-                }
-                (start, change.key())
-            });
-            index.find(keys, |WatchId { subscription, id }, position| {
-                subscribers[subscription].notify(id, position);
-                matches += 1;
-            });
         }
-        // A single watch would gain nothing from a shared encoding. A jump gets none either: its
-        // first changes are gone, or it has far more than the shared events can hold.
+        // A single watch would gain nothing from a shared encoding.
         let events = (matches > 1).then(|| SharedEvents::new(history, from));
+        let blocks = Arc::clone(&view.blocks);
+        if history.first() > view.history.first() {
+            blocks.release(history.first());
+        }
+        // A snapshot may also bring many changes that continue the history without a gap.
+        let may_be_restored = has_gap || history.end() - from > RESTORED_CHANGES_MIN;
         let history = history.clone();
         let revision = newer.0;
         let compacted = newer.1;
-        let next = View { history, revision, compacted, auth, events };
+        let next = View { history, blocks, revision, compacted, auth, events };
         let previous = mem::replace(view, Arc::new(next));
-        if is_jump {
+        if may_be_restored {
             // After a snapshot, this is usually the last reference to the old history. Freeing all
             // of that here would stall the runtime, with the hub locked.
             tokio::task::spawn_blocking(|| drop(previous));

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::key_range::KeyRange;
 
+/// A call of `Index::find` gives up after about this many lookups and comparisons, which take some
+/// milliseconds.
+const WORK_MAX: usize = 131_072;
+
 /// Identifies a watch among those of all subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchId {
@@ -75,18 +79,25 @@ impl Index {
     }
 
     /// Calls `found` once for each watch whose range contains one of the keys, with the tag of the
-    /// first such key.
+    /// first such key. Returns `false` if it gave up before the last key.
     pub(super) fn find<'a>(
         &mut self,
         keys: impl Iterator<Item = (u64, &'a [u8])>,
         mut found: impl FnMut(WatchId, u64),
-    ) {
+    ) -> bool {
         self.round += 1;
+        let mut work = 0;
         for (tag, key) in keys {
+            if work > WORK_MAX {
+                return false;
+            }
+            work += 1;
             for (length, _) in self.lengths.range(..=key.len()) {
+                work += 1;
                 for (Bounds { key: start, end }, group) in
                     self.by_prefix.get_mut(&key[..*length]).into_iter().flatten()
                 {
+                    work += 1;
                     if group.round != self.round && KeyRange::new(start, end).contains(key) {
                         group.round = self.round;
                         group.watches.iter().for_each(|watch| found(*watch, tag));
@@ -94,5 +105,6 @@ impl Index {
                 }
             }
         }
+        true
     }
 }
