@@ -8,15 +8,18 @@
 
 use std::{
     cmp::Ordering,
-    iter,
+    iter::{self, Peekable},
     ops::{Bound, Range},
 };
 
 use equivalent::{Comparable, Equivalent};
-use imbl::OrdSet;
+use imbl::{OrdSet, ordset::RangedIter, shared_ptr::DefaultSharedPtr};
 
 use super::{History, Record, record::ByKey};
 use crate::{key_range::KeyRange, proto::KeyValue};
+
+/// A scan steps over this many past versions of a key, and searches the tree to skip any more.
+const STEPPED_VERSIONS_MAX: usize = 8;
 
 /// A multi-version map that can be read at every position of its history.
 #[derive(Clone, Debug, Default)]
@@ -58,6 +61,39 @@ impl Equivalent<Superseded> for Probe<'_> {
 impl Comparable<Superseded> for Probe<'_> {
     fn compare(&self, other: &Superseded) -> Ordering {
         (self.key, self.until).cmp(&(other.record.0.key(), other.until))
+    }
+}
+
+/// Walks the past records in order. Most keys have few, such as those of a lock's former holders,
+/// and a search of the tree for each would cost far more than a step.
+struct Past<'a> {
+    all: &'a OrdSet<Superseded>,
+    rest: Peekable<RangedIter<'a, Superseded, DefaultSharedPtr>>,
+}
+
+impl<'a> Past<'a> {
+    /// Starts at the oldest record of the first key from `key` on.
+    fn new(all: &'a OrdSet<Superseded>, key: &[u8]) -> Self {
+        Self::at(all, &Probe { key, until: 0 })
+    }
+
+    fn at(all: &'a OrdSet<Superseded>, probe: &Probe<'_>) -> Self {
+        let rest = all.range::<_, Probe<'_>>((Bound::Included(probe), Bound::Unbounded));
+        Self { all, rest: rest.peekable() }
+    }
+
+    fn peek(&mut self) -> Option<&'a Record> {
+        self.rest.peek().map(|next| &next.record.0)
+    }
+
+    /// Skips the records before `probe`.
+    fn skip_to(&mut self, probe: &Probe<'_>) {
+        for _ in 0..=STEPPED_VERSIONS_MAX {
+            if self.rest.next_if(|next| probe.compare(*next).is_gt()).is_none() {
+                return;
+            }
+        }
+        *self = Self::at(self.all, probe);
     }
 }
 
@@ -109,26 +145,25 @@ impl Keyspace {
     ) -> impl Iterator<Item = Option<&'a Record>> {
         let in_range = move |record: &&Record| range.contains(record.key());
         let visible = move |record: &&Record| record.since() <= position;
-        let next_past = move |key: &[u8], until| {
-            self.past.get_next(&Probe { key, until }).map(|found| &found.record.0).filter(in_range)
-        };
         let live = self.live.range::<_, [u8]>((Bound::Included(range.key), Bound::Unbounded));
         let mut live = live.map(|found| &found.0).take_while(in_range).peekable();
-        // The next key that has past records. A read of the current state needs none of them.
-        let mut past = if position < self.history.end() { next_past(range.key, 0) } else { None };
+        // A read of the current state needs no past records.
+        let mut past = (position < self.history.end()).then(|| Past::new(&self.past, range.key));
         iter::from_fn(move || {
+            let Some(past) = &mut past else { return live.next().map(Some) };
+            let changed = past.peek().filter(in_range);
             // A key without past records has only its live one, which may be newer than `position`.
-            let unchanged = live.next_if(|live| past.is_none_or(|past| live.key() < past.key()));
+            let unchanged = live.next_if(|live| changed.is_none_or(|past| live.key() < past.key()));
             if unchanged.is_some() {
                 return Some(unchanged.filter(visible));
             }
-            let key = past?.key();
-            // Skips all other versions of this key in one search.
-            past = next_past(key, u64::MAX);
+            let key = changed?.key();
             let current = live.next_if(|live| live.key() == key);
             // The first record that was superseded after `position` is the only past one that can
             // be visible there. Without such a record, only the live one can be.
-            let older = next_past(key, position + 1).filter(|older| older.key() == key);
+            past.skip_to(&Probe { key, until: position + 1 });
+            let older = past.peek().filter(|older| older.key() == key);
+            past.skip_to(&Probe { key, until: u64::MAX });
             Some(older.or(current).filter(visible))
         })
     }
@@ -204,7 +239,8 @@ mod tests {
         let mut model = BTreeMap::new();
         let mut copies = vec![model.clone()];
         for revision in 1..3000 {
-            let key = vec![rng.u8(1..200)];
+            // Some keys get more versions than a scan steps over.
+            let key = vec![if rng.u8(..4) == 0 { 40 * rng.u8(1..5) } else { rng.u8(1..200) }];
             if rng.u8(..3) > 0 {
                 let kv = KeyValue { mod_revision: revision, ..KeyValue::default() };
                 keys.put(&keys.next_record(&KeyValue { key: key.clone().into(), ..kv }));
