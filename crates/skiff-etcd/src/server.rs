@@ -23,6 +23,7 @@ mod queue;
 mod route;
 mod threads;
 mod tls;
+mod turns;
 mod unread;
 mod upload;
 

@@ -108,7 +108,7 @@ pub(super) async fn run(
                 let is_used = Arc::<AtomicBool>::default();
                 let shared = Arc::clone(shared);
                 let flag = Arc::clone(&is_used);
-                let serve = move |socket| shared.serve(socket, from, scheme, flag);
+                let serve = move |socket, turns| shared.serve(socket, from, scheme, flag, turns);
                 unused.push_back((threads.spawn(connections, socket, serve), is_used));
                 has_warned = false;
                 continue;

@@ -26,6 +26,7 @@ use super::{
     batched::Batched,
     queue, route,
     tls::{Credential, Refusal, Security},
+    turns::Turns,
     upload::Uploads,
 };
 use crate::{
@@ -91,15 +92,18 @@ impl Shared {
 
     /// Serves a connection, and logs the reason if it is refused. Sets `is_used` at the first
     /// request; until then, the listener may abort the task to make space for another connection.
-    /// `scheme` is the listener's own scheme, if it has one.
+    /// `scheme` is the listener's own scheme, if it has one, and `turns` are those of the thread.
     pub(super) async fn serve(
         self: Arc<Self>,
         socket: TcpStream,
         from: SocketAddr,
         scheme: Option<Scheme>,
         is_used: Arc<AtomicBool>,
+        turns: Turns,
     ) {
-        let Err(Refusal(reason)) = self.run(socket, from, scheme, &is_used).await else { return };
+        let Err(Refusal(reason)) = self.run(socket, from, scheme, &is_used, &turns).await else {
+            return;
+        };
         let mut last = lock(&self.last_refusal);
         if last.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *last = Some(Instant::now());
@@ -118,6 +122,7 @@ impl Shared {
         from: SocketAddr,
         scheme: Option<Scheme>,
         is_used: &AtomicBool,
+        turns: &Turns,
     ) -> Result<(), Refusal> {
         let mut closing = self.closing.clone();
         let Opened { stream, credential, is_http2 } = tokio::select! {
@@ -152,7 +157,7 @@ impl Shared {
         let mut connection = pin!(async {
             tokio::select! {
                 biased;
-                ended = route::serve(self, stream, &drain, admit_request) => ended,
+                ended = route::serve(self, stream, turns, &drain, admit_request) => ended,
                 // Unread responses take memory from a budget that all clients share. A drain would
                 // wait for this client to read them, so the connection is dropped at once.
                 () = caller.evict.notified() => {

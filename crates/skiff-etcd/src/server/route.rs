@@ -28,6 +28,7 @@ use super::{
     http2::{self, Chunks, Responder},
     queue::Queue,
     tls::Refusal,
+    turns::Turns,
     unread::Unread,
 };
 use crate::{error::Error, service::Caller};
@@ -43,6 +44,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     mut socket: Batched<Box<dyn Stream>>,
+    turns: &Turns,
     drain: &Notify,
     admit: impl Fn() -> Option<Arc<Caller>>,
 ) -> Result<(), Refusal> {
@@ -55,7 +57,8 @@ pub(super) async fn serve(
         () = &mut drain => return Ok(()),
     };
     if is_http2 {
-        let begin = |request, responder| begin(Arc::clone(shared), admit(), request, responder);
+        let begin =
+            |request, responder| begin(Arc::clone(shared), turns, admit(), request, responder);
         // Bounds the request data that h2 buffers before a call reads it. The count of arrived
         // bytes tells `Unread` when to measure that data again.
         let unread = Unread::new(Arc::clone(&shared.uploads.unread), Arc::clone(&socket.arrived));
@@ -101,6 +104,7 @@ pub(super) async fn serve(
 /// Begins an HTTP/2 request. JSON is slow to convert, so such a request gets a task of its own.
 fn begin(
     shared: Arc<Shared>,
+    turns: &Turns,
     caller: Option<Arc<Caller>>,
     request: Request<Chunks>,
     mut responder: Responder,
@@ -120,11 +124,11 @@ fn begin(
         let chunks = if is_tunnel { stream::empty().boxed() } else { chunks.boxed() };
         shared.uploads.begin(chunks, has_length)
     });
-    tokio::spawn(async move {
+    tokio::spawn(turns.clone().run(|| async move {
         let mut work = Box::pin(gateway::handle(&shared, caller, request));
         let response = http2::unless_reset(&mut responder, work.as_mut()).await?;
         drop(work);
         http2::respond(responder, response, Queue::new(&shared.send_queues)).await
-    });
+    }));
     None
 }

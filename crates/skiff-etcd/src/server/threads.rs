@@ -8,6 +8,7 @@
 //! share system calls, and no two threads contend for its HTTP/2 state. Everything else exists once
 //! for the node: the limits, the shared reads and the hub of the watches. The accepting task owns
 //! the tasks of all connections, so it counts, drains and aborts them wherever they run.
+//! On each thread, and also on the caller's runtime, those tasks take `Turns`.
 //!
 //! For example, a put is decoded on its connection's thread, which queues the command for the node.
 //! The node's thread replicates and applies the command, and wakes the connection to respond.
@@ -26,6 +27,7 @@ use tokio::{
     task::{AbortHandle, JoinSet},
 };
 
+use super::turns::Turns;
 use crate::LOG_TARGET;
 
 /// The file descriptors of a runtime: its poller twice, its waker, and its socket for signals.
@@ -35,13 +37,19 @@ const BLOCKING_THREADS: usize = 512;
 /// Each runtime gets at least this many, because downloads of snapshots occupy some for long.
 const BLOCKING_THREADS_MIN: usize = 16;
 
-/// Empty if connections run on the caller's runtime. Dropping it ends the threads and their tasks.
-#[derive(Debug)]
-pub(super) struct Threads(Vec<Thread>);
+/// Dropping it ends the threads and their tasks.
+#[derive(Debug, Default)]
+pub(super) struct Threads {
+    /// Empty if connections run on the caller's runtime.
+    own: Vec<Thread>,
+    /// The turns on the caller's runtime.
+    turns: Turns,
+}
 
 #[derive(Debug)]
 struct Thread {
     runtime: Handle,
+    turns: Turns,
     /// Each connection on the thread holds a reference, so the references count the connections.
     load: Arc<()>,
     _stop: oneshot::Sender<()>,
@@ -56,16 +64,16 @@ impl Threads {
     /// Starts `count` threads. A count of 1 starts none, and leaves connections with the caller.
     pub(super) fn start(count: usize) -> io::Result<Self> {
         if count <= 1 {
-            return Ok(Self(Vec::new()));
+            return Ok(Self::default());
         }
         let blocking = (BLOCKING_THREADS / count).max(BLOCKING_THREADS_MIN);
         let threads = (1..=count).map(|number| Thread::start(number, blocking));
-        threads.collect::<io::Result<_>>().map(Self)
+        Ok(Self { own: threads.collect::<io::Result<_>>()?, turns: Turns::default() })
     }
 
     /// The open files that the threads need for themselves.
     pub(super) const fn files(&self) -> usize {
-        self.0.len() * FILES_PER_THREAD
+        self.own.len() * FILES_PER_THREAD
     }
 
     /// Adds a task to `connections` that serves `socket` on the thread with the fewest connections.
@@ -73,18 +81,20 @@ impl Threads {
         &self,
         connections: &mut JoinSet<()>,
         socket: TcpStream,
-        serve: impl FnOnce(TcpStream) -> F + Send + 'static,
+        serve: impl FnOnce(TcpStream, Turns) -> F + Send + 'static,
     ) -> AbortHandle {
-        let Some(thread) = self.0.iter().min_by_key(|one| Arc::strong_count(&one.load)) else {
-            return connections.spawn(serve(socket));
+        let Some(thread) = self.own.iter().min_by_key(|one| Arc::strong_count(&one.load)) else {
+            let turns = self.turns.clone();
+            return connections.spawn(self.turns.clone().run(move || serve(socket, turns)));
         };
         let load = Arc::clone(&thread.load);
+        let turns = thread.turns.clone();
         // The socket moves to the other runtime's poller, or its events would still arrive here.
         let socket = socket.into_std();
         let task = async move {
             let _counted = load;
             match socket.and_then(TcpStream::from_std) {
-                Ok(socket) => serve(socket).await,
+                Ok(socket) => turns.clone().run(move || serve(socket, turns)).await,
                 Err(problem) => {
                     tracing::warn!(target: LOG_TARGET, %problem, "cannot accept an etcd client");
                 }
@@ -112,7 +122,7 @@ impl Thread {
         };
         thread::Builder::new().name(format!("skiff-etcd-{number}")).spawn(run)?;
         let runtime = started.recv().map_err(io::Error::other)??;
-        Ok(Self { runtime, load: Arc::default(), _stop: stop })
+        Ok(Self { runtime, turns: Turns::default(), load: Arc::default(), _stop: stop })
     }
 }
 
@@ -132,7 +142,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, _) = listener.accept().await.unwrap();
-        let task = threads.spawn(connections, socket, |mut socket| async move {
+        let task = threads.spawn(connections, socket, |mut socket, _| async move {
             socket.write_all(thread::current().name().unwrap().as_bytes()).await.unwrap();
             socket.shutdown().await.unwrap();
             pending::<()>().await;
