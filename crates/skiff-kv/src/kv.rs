@@ -1,5 +1,7 @@
 //! The store.
 
+mod restore;
+
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -38,6 +40,7 @@ pub struct Kv {
 /// As a store is kept.
 #[derive(Deserialize)]
 struct Pairs {
+    #[serde(deserialize_with = "restore::pairs")]
     pairs: OrdMap<String, Bytes>,
 }
 

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
+mod applying_thread;
 pub mod backup;
 pub mod client;
 mod clock;
@@ -25,6 +26,8 @@ mod telemetry;
 mod threads;
 mod view_stream;
 
+#[doc(hidden)]
+pub use applying_thread::on_applying_thread;
 pub use bytes::Bytes;
 #[doc(hidden)]
 pub use client::DrainedTargets;

@@ -202,14 +202,17 @@ impl Output {
                     reservation
                 }
             };
+            // The buffer is allocated on this thread. Otherwise the heap of each blocking thread would
+            // keep the memory of the largest response that the thread has ever encoded.
+            let buffer = allocate(capacity)?;
             let attempt = if is_inline {
-                self.encode(messages, capacity, reservation)?
+                self.encode(messages, buffer, reservation)?
             } else {
                 // The thread owns the reservation, because its work goes on if the call is
                 // cancelled. The future is boxed, so that it does not enlarge that of every small
                 // response.
                 let output = self.clone();
-                let encode = move || output.encode(messages, capacity, reservation);
+                let encode = move || output.encode(messages, buffer, reservation);
                 Box::pin(self.resources.convert(encode)).await?
             };
             match attempt {
@@ -227,10 +230,9 @@ impl Output {
     fn encode<M: Encode, L: AsRef<[M]>>(
         &self,
         messages: L,
-        capacity: usize,
+        mut bytes: Vec<u8>,
         reservation: Reservation,
     ) -> Result<Attempt<L>, Error> {
-        let mut bytes = allocate(capacity)?;
         let needed = self.format.write(messages.as_ref(), &mut bytes)?;
         if needed > bytes.len() {
             return Ok(Attempt::TooSmall { messages, needed });

@@ -284,16 +284,13 @@ impl Store {
         self.revision = revision;
     }
 
+    /// Makes `kv` the current version of its key, and moves the key to its lease.
     pub(super) fn write(&mut self, kv: &KeyValue) {
-        self.write_record(&self.keys.next_record(kv));
-    }
-
-    /// Makes `record` the current version of its key, and moves the key to the record's lease.
-    pub(super) fn write_record(&mut self, record: &Record) {
-        if let Some(replaced) = self.keys.put(record) {
+        let record = self.keys.next_record(kv);
+        if let Some(replaced) = self.keys.put(&record) {
             self.leases.detach(&replaced);
         }
-        self.leases.attach(record);
+        self.leases.attach(&record);
     }
 
     /// Returns the number of keys deleted.

@@ -8,16 +8,11 @@
 //! A snapshot therefore has a header, the leases, the keys as they were at the history's first
 //! position, and then the history. The current keys are not stored: a restore replays the history.
 
-use std::{
-    collections::VecDeque,
-    io::{self, BufReader, BufWriter, Read, Write},
-    panic::resume_unwind,
-    thread,
-};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use bytes::Bytes;
 use prost::Message;
-use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots};
+use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots, on_applying_thread};
 
 use super::{Alarms, Auth, History, Keyspace, Leases, Record, Reservations, Store};
 use crate::{
@@ -26,10 +21,9 @@ use crate::{
 };
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// A restore decodes batches of this size on up to this many threads. Most of its time goes into
-/// the page faults of new records.
-const BATCH_BYTES: usize = 2 << 20;
-const DECODERS: usize = 4;
+/// A restore adds messages in batches, which end at either limit and take about a millisecond.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_MESSAGES: usize = 1024;
 
 impl Snapshots for Store {
     const CODEC: &'static str = "etcd-v3";
@@ -103,9 +97,13 @@ impl Store {
 
     /// Reads the output of `write_to`, which must be the whole input. Replaying the history over
     /// the keys before it rebuilds the past versions, the keys of each lease and the hashes.
-    fn read_from(from: &mut impl Read) -> io::Result<Self> {
+    pub(super) fn read_from(from: &mut impl Read) -> io::Result<Self> {
         let mut buffer = Vec::new();
         let header: SnapshotHeader = read(from, &mut buffer)?;
+        // A position must not overflow, and these numbers are unchecked input.
+        if header.first_change.saturating_add(header.changes) > u64::MAX / 2 {
+            return Err(io::Error::other("the snapshot's history has an impossible length"));
+        }
         let mut store = Self {
             // The history continues the positions and the hash chain of the freed changes, so that
             // this node's state hashes to the same value as that of the others.
@@ -126,31 +124,29 @@ impl Store {
             reservations: Reservations::restore(header.reservations),
             ..Self::new()
         };
-        for _ in 0..header.leases {
-            store.leases.restore(read(from, &mut buffer)?);
-        }
+        store = read_all(from, header.leases, store, |store, message| {
+            store.leases.restore(Message::decode(message)?);
+            Ok(())
+        })?;
         // A record notes the first position at which it is visible. These precede the history, so
         // they get 0, and `insert` adds them without a change. A stored lease does not list its
         // keys, so each key is attached to its lease here.
-        let base = |bytes, _| Ok(Record::new(&KeyValue::decode(bytes)?, 0));
-        read_all(from, header.keys, base, |record| {
+        store = read_all(from, header.keys, store, |store, message| {
+            let record = Record::new(&KeyValue::decode(message)?, 0);
             store.leases.attach(&record);
             store.keys.insert(record);
+            Ok(())
         })?;
-        let first = header.first_change;
-        let change = move |bytes, number| {
-            let event = Event::decode(bytes)?;
-            // A record is visible from the position after its change. Records are built on other
-            // threads, so that position comes from the message's number, and not from the store.
-            // The addition saturates because `first` is unchecked input.
-            let since = first.saturating_add(number + 1);
-            Ok((event.r#type(), Record::new(&event.kv.unwrap_or_default(), since)))
-        };
-        // These are the functions with which commands write. For a delete, the record only carries
-        // the key and the revision.
-        read_all(from, header.changes, change, |(kind, record)| match kind {
-            EventType::Put => store.write_record(&record),
-            EventType::Delete => store.erase(record.key(), record.mod_revision()),
+        // These are the functions with which commands write.
+        store = read_all(from, header.changes, store, |store, message| {
+            let event = Event::decode(message)?;
+            let kind = event.r#type();
+            let kv = event.kv.unwrap_or_default();
+            match kind {
+                EventType::Put => store.write(&kv),
+                EventType::Delete => store.erase(&kv.key, kv.mod_revision),
+            }
+            Ok(())
         })?;
         // This looks up the position of the compacted revision, so it needs the complete history.
         store.set_compacted(header.compacted);
@@ -178,48 +174,33 @@ fn write_all(
     Ok(size)
 }
 
-/// Decodes `count` messages in parallel, and passes them to `add` in order. `decode` also receives
-/// the number of the message. A small snapshot starts no thread.
-fn read_all<T: Send + 'static>(
+/// Passes `count` messages to `add`, and returns the store. The thread that applies commands does
+/// that work, because only it can reuse the memory of the records that commands replace later.
+fn read_all(
     from: &mut impl Read,
     count: u64,
-    decode: impl Fn(Bytes, u64) -> io::Result<T> + Copy + Send + 'static,
-    mut add: impl FnMut(T),
-) -> io::Result<()> {
-    let mut numbers = 0..count;
-    let mut decoders = VecDeque::new();
-    let join = |decoder: thread::JoinHandle<io::Result<Vec<T>>>| {
-        decoder.join().unwrap_or_else(|panic| resume_unwind(panic))
-    };
-    loop {
+    mut store: Store,
+    add: fn(&mut Store, Bytes) -> io::Result<()>,
+) -> io::Result<Store> {
+    let mut remaining = count;
+    while remaining > 0 {
         let mut batch = Vec::new();
         let mut messages = Vec::new();
-        // Each message also counts as one byte, so that a run of empty messages ends a batch too.
-        while batch.len() + messages.len() < BATCH_BYTES
-            && let Some(number) = numbers.next()
-        {
+        while remaining > 0 && batch.len() < BATCH_BYTES && messages.len() < BATCH_MESSAGES {
             let start = batch.len();
             append_message(from, &mut batch)?;
-            messages.push((start..batch.len(), number));
+            messages.push(start..batch.len());
+            remaining -= 1;
         }
         let batch = Bytes::from(batch);
-        let mut decoded =
-            messages.into_iter().map(move |(range, number)| decode(batch.slice(range), number));
-        // The last batch is decoded on this thread, after all earlier batches have been added.
-        if numbers.is_empty() {
-            for decoder in decoders {
-                join(decoder)?.into_iter().for_each(&mut add);
-            }
-            return decoded.try_for_each(|one| one.map(&mut add));
-        }
-        decoders.push_back(thread::Builder::new().spawn(|| decoded.collect())?);
-        // Waiting for the oldest batch keeps the order, and bounds the batches in memory.
-        if decoders.len() == DECODERS
-            && let Some(oldest) = decoders.pop_front()
-        {
-            join(oldest)?.into_iter().for_each(&mut add);
-        }
+        let add_batch = move || {
+            messages.into_iter().try_for_each(|message| add(&mut store, batch.slice(message)))?;
+            io::Result::Ok(store)
+        };
+        // The last batch is too small to matter, and a small snapshot then needs no other thread.
+        store = if remaining == 0 { add_batch() } else { on_applying_thread(add_batch)? }?;
     }
+    Ok(store)
 }
 
 pub(super) fn read<M: Message + Default>(

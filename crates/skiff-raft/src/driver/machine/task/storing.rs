@@ -10,9 +10,12 @@ use skiff_replica::{
 };
 
 use super::MachineTask;
-use crate::driver::{
-    machine::space_guard::guarded,
-    storage::{BackupStreams, SnapshotWork, read_when_possible},
+use crate::{
+    applying_thread,
+    driver::{
+        machine::space_guard::guarded,
+        storage::{BackupStreams, SnapshotWork, read_when_possible},
+    },
 };
 
 impl MachineTask {
@@ -44,13 +47,16 @@ impl MachineTask {
         let mailbox = self.mailbox.clone();
         let opened = read_when_possible(open, move || !mailbox.is_closed()).await;
         let interrupt = self.interrupt.clone();
+        let (restorer, jobs) = applying_thread::jobs();
         let restored = tokio::task::spawn_blocking(move || {
             let _keeps_the_directory_locked = store;
             let result = opened.map_err(MachineError::new).and_then(|source| {
-                interrupt.during(|| machine.restore_opened(&*source, position, node))
+                let restore = || machine.restore_opened(&*source, position, node);
+                restorer.during(|| interrupt.during(restore))
             });
             (result, machine)
         });
+        jobs.await;
         let result = match restored.await {
             Ok((result, machine)) => {
                 self.state_replaced(&*machine);
