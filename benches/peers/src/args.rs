@@ -4,14 +4,16 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Parser, ValueEnum, value_parser};
 
+use crate::suites::workloads::Scenario;
+
 /// Benchmarks Skiff against openraft, raft-rs and etcd, and prints Markdown tables.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
-    /// Comma-separated suites to run. Default: all but large-store and large-snapshots
+    /// Comma-separated suites to run. Default: all but workloads, large-store and large-snapshots
     #[arg(long, value_enum, value_delimiter = ',')]
     suite: Vec<Suite>,
-    /// Trials per figure. Default: 3; 1 for scaling, etcd-memory and large-store; 5 for etcd-cpu,
-    /// log-append and log-reopen; 20 for log-writes
+    /// Trials per figure. Default: 3; 1 for scaling, etcd-memory, workloads, memory-reuse and
+    /// large-store; 5 for etcd-cpu, log-append and log-reopen; 20 for log-writes
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Length of a trial, after a warm-up of a fifth of it. Default: 1; 2 for durable, etcd-api
@@ -27,6 +29,12 @@ pub(crate) struct Args {
     /// and group-timers; 1000,10000 for hosts
     #[arg(long, value_delimiter = ',', value_parser = value_parser!(u32).range(1..=65_536))]
     groups: Vec<u32>,
+    /// Comma-separated multiples of the sizes in workloads
+    #[arg(long, value_delimiter = ',', default_value = "1,10", value_parser = value_parser!(u64).range(1..=100))]
+    pub(crate) scales: Vec<u64>,
+    /// Comma-separated scenarios of workloads. Default: all
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) scenarios: Vec<Scenario>,
     /// Run every suite briefly to check that it works. The figures mean nothing
     #[arg(long)]
     pub(crate) smoke: bool,
@@ -42,7 +50,7 @@ pub(crate) struct Args {
     /// The skiff binary. Default: build it in the repository root
     #[arg(long, value_name = "PATH")]
     pub(crate) skiff: Option<PathBuf>,
-    /// Another version of the skiff binary, which etcd-cpu measures too
+    /// Another version of the skiff binary, which etcd-cpu, workloads and memory-reuse measure too
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// The group-host binary. Default: build it
@@ -77,6 +85,8 @@ pub(crate) enum Suite {
     EtcdApi,
     EtcdCpu,
     EtcdMemory,
+    Workloads,
+    MemoryReuse,
     LargeStore,
     LargeSnapshots,
     Groups,
@@ -90,7 +100,8 @@ pub(crate) enum Suite {
 
 impl Args {
     pub(crate) fn suites(&self) -> Vec<Suite> {
-        let is_large = |suite| matches!(suite, Suite::LargeStore | Suite::LargeSnapshots);
+        let is_large =
+            |suite| matches!(suite, Suite::Workloads | Suite::LargeStore | Suite::LargeSnapshots);
         let all = Suite::value_variants().iter().filter(|one| self.smoke || !is_large(**one));
         if self.suite.is_empty() { all.copied().collect() } else { self.suite.clone() }
     }

@@ -8,8 +8,10 @@ mod large_store;
 mod large_values;
 mod log;
 mod memory;
+mod memory_reuse;
 mod restart;
 pub(crate) mod scaling;
+pub(crate) mod workloads;
 
 use std::{path::PathBuf, thread};
 
@@ -75,6 +77,8 @@ impl<'a> Plan<'a> {
             Suite::EtcdApi => front_end::run(self.args, environment()?).await,
             Suite::EtcdCpu => etcd_cpu::run(self.args, environment()?).await,
             Suite::EtcdMemory => front_end::run_memory(self.args, environment()?).await,
+            Suite::Workloads => workloads::run(self.args, environment()?).await?,
+            Suite::MemoryReuse => memory_reuse::run(self.args, environment()?).await,
             Suite::LargeStore => large_store::run(self.args, environment()?).await,
             Suite::LargeSnapshots => large_store::run_snapshots(self.args, environment()?).await,
             Suite::Groups => groups::busy::run_rates(self.args, host()?).await?,

@@ -182,6 +182,11 @@ impl Cluster {
         self.dir.path().join(name)
     }
 
+    /// The address at which a node serves its clients.
+    pub(crate) fn address(&self, node: usize) -> SocketAddr {
+        self.members[node].client
+    }
+
     pub(crate) fn peer(&self, node: usize) -> SocketAddr {
         self.members[node].peer
     }
@@ -255,6 +260,12 @@ impl Cluster {
 
     pub(crate) fn mean_resident_mib(&self) -> Result<f64> {
         let kib = self.sum_of("status", |status| field(status, "VmRSS:"))?;
+        Ok(kib / 1024.0 / self.nodes() as f64)
+    }
+
+    /// The most that a node has had resident since its start.
+    pub(crate) fn mean_peak_mib(&self) -> Result<f64> {
+        let kib = self.sum_of("status", |status| field(status, "VmHWM:"))?;
         Ok(kib / 1024.0 / self.nodes() as f64)
     }
 
