@@ -10,7 +10,9 @@
 //! starts before the slice is spent, so under an ordinary load no task ever queues.
 //!
 //! The queue gives each task an equal share of time. For example, while a thousand watches catch up,
-//! a connection with a put goes before every one that has already had a turn.
+//! a connection with a put goes before every one that has already had a turn. One long turn, perhaps
+//! of a preempted thread, must not cost a task many rounds, so some slices begin with the task that has
+//! waited longest.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +30,8 @@ use crate::lock;
 const SLICE: Duration = Duration::from_millis(4);
 /// The tasks that are woken for one slice. Those that find it spent return to their places.
 const WOKEN_MAX: usize = 64;
+/// One in this many slices begins with the task that has waited longest.
+const OLDEST_FIRST_INTERVAL: u64 = 4;
 
 /// The slice and the queue of one thread.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +43,7 @@ struct State {
     spent: Duration,
     has_timekeeper: bool,
     queue: BTreeMap<Place, Waker>,
-    /// The highest rank of a task that has left the queue. No task queues with a lower one, so an idle
+    /// The lowest rank in the queue, when the slice began. No task queues with a lower one, so an idle
     /// task saves up no right to run ahead of the others for long.
     rank: Duration,
     next_number: u64,
@@ -94,15 +98,22 @@ impl Turns {
 
     /// Starts new slices for as long as tasks are queued.
     async fn keep_time(self) {
-        loop {
+        for slice in 1_u64.. {
             // This returns once the runtime has polled its sockets and timers, and has run the tasks
             // that were ready before.
             yield_now().await;
             let state = &mut *lock(&self.0);
             state.spent = Duration::ZERO;
-            if state.queue.is_empty() {
+            let Some(first) = state.queue.keys().next() else {
                 state.has_timekeeper = false;
                 return;
+            };
+            state.rank = state.rank.max(first.rank);
+            if slice.is_multiple_of(OLDEST_FIRST_INTERVAL)
+                && let Some(oldest) = state.queue.keys().copied().min_by_key(|place| place.number)
+                && let Some(task) = state.queue.remove(&oldest)
+            {
+                task.wake();
             }
             for _ in 0..WOKEN_MAX {
                 let Some((_, task)) = state.queue.pop_first() else { break };
@@ -121,9 +132,7 @@ impl State {
             None => self.queue.is_empty(),
         };
         if is_next && self.spent < SLICE {
-            if let Some(place) = task.place.take() {
-                self.rank = self.rank.max(place.rank);
-            }
+            task.place = None;
             // Only the last turn counts, so a connection is not punished for a busy past.
             task.rank = self.rank;
             return true;
@@ -196,6 +205,21 @@ mod tests {
             let waited = turns.run(|| async { steps.load(Ordering::Relaxed) - before }).await;
             assert!(waited <= 8, "{waited} steps went first");
         });
+        tasks.join_all().await;
+    }
+
+    #[tokio::test]
+    async fn one_long_turn_costs_a_task_little_more_than_a_round() {
+        let turns = Turns::default();
+        let mut tasks = JoinSet::new();
+        let steps = start_clients(&turns, &mut tasks);
+        tasks.spawn(turns.run(|| async move {
+            thread::sleep(10 * SLICE);
+            let before = steps.load(Ordering::Relaxed);
+            yield_now().await;
+            let waited = steps.load(Ordering::Relaxed) - before;
+            assert!(waited < CLIENTS * 3 / 2, "{waited} steps went first");
+        }));
         tasks.join_all().await;
     }
 
