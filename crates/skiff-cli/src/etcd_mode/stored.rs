@@ -10,7 +10,7 @@ use skiff::{
 use skiff_wal::{DiskPersistence, inspect::inspect};
 
 use super::input::Input;
-use crate::machine;
+use crate::{logging, machine};
 
 pub(super) struct Stored {
     pub(super) name: String,
@@ -62,6 +62,11 @@ pub(super) fn rename_waiting_node(dir: &Path, cluster: &str, name: &str) -> Resu
     if !is_waiting(&identity) {
         return Ok(());
     }
+    // A cluster may have listed the node already, and would then accept only the old name.
+    logging::status(format_args!(
+        "this node has waited as `{}` of cluster `{}`, and is renamed",
+        identity.name, identity.cluster
+    ));
     log.identify(&Identity { cluster: cluster.to_owned(), name: name.to_owned(), ..identity })
 }
 

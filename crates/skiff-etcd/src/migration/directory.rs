@@ -89,7 +89,8 @@ pub enum DirectoryError {
     /// The cluster has continued without this member.
     #[error(
         "member {id:x} was removed from etcd's cluster, so its data is outdated; to add it again, run \
-         `etcdctl member add`, and start it with the printed settings and an empty data directory"
+         `etcdctl member add`, and start it with the printed settings and an empty data directory. If \
+         etcd 3.4 has just restored it, restore again with another --initial-cluster-token"
     )]
     Removed {
         /// etcd's ID of the member.

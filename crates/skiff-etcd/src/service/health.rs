@@ -156,8 +156,9 @@ impl Service {
         let status = self.backend.node.status().await;
         let is_starting = !self.backend.is_open()
             && matches!(status.standing(), NodeStanding::Fresh | NodeStanding::Member);
-        let Status { conditions, leader, superseded_by, .. } = status;
-        if is_serializable && (is_starting || superseded_by.is_some()) && !self.is_stopped() {
+        let has_rival = status.superseded_by.is_some() || is_split(&status);
+        let Status { conditions, leader, .. } = status;
+        if is_serializable && (is_starting || has_rival) && !self.is_stopped() {
             return Ok(conditions);
         }
         // The condition for the `CORRUPT` alarm is updated only periodically, so that alarm is read

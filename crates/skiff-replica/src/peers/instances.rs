@@ -186,7 +186,14 @@ impl Peers {
             "this node belongs to instance {ours}, but {peer} of instance {theirs} lists its name \
              or address as a member"
         );
-        let fails_readiness = has_address && their_size >= size;
+        // The members that a restore has left over do no harm unless they can still commit.
+        let is_left_over = |id| {
+            let node = shown.membership.nodes.get(&id);
+            node.is_some_and(|node| member_at(members, &node.address).is_none())
+        };
+        let is_harmless = lineage.is_later_than(Lineage::of(theirs))
+            && !shown.membership.has_quorum(is_left_over);
+        let fails_readiness = has_address && their_size >= size && !is_harmless;
         self.conflicts.record(Conflict { instance: theirs, description, fails_readiness }, local);
         Ok(())
     }

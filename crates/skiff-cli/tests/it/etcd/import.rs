@@ -139,22 +139,29 @@ fn the_directory_of_a_removed_member_is_refused() {
 }
 
 #[test]
-fn an_import_beside_a_running_cluster_that_lists_its_address_serves_nobody() {
-    let site = Site::new();
-    let members = ["a", "b", "c"].map(|name| (name, free_address()));
-    let initial =
-        members.clone().map(|(name, address)| format!("{name}=http://{address}")).join(",");
-    let flags = members.map(|(name, address)| {
-        format!("--name {name} --listen-peer-urls http://{address} --initial-cluster {initial}")
-    });
-    let [mut first, mut second, _third] = flags.each_ref().map(|flags| spawn(&site, flags));
-    write(&mut first);
-    drop(first);
+fn an_import_at_a_members_address_serves_only_if_the_other_members_have_no_quorum() {
+    for names in [&["a", "b", "c"][..], &["a", "b"]] {
+        let site = Site::new();
+        let urls = names.iter().map(|name| format!("{name}=http://{}", free_address()));
+        let urls: Vec<_> = urls.collect();
+        let flags = |member: &String| {
+            let (name, url) = member.split_once('=').unwrap();
+            format!("--name {name} --listen-peer-urls {url} --initial-cluster {}", urls.join(","))
+        };
+        let mut old: Vec<_> = urls.iter().map(|member| spawn(&site, &flags(member))).collect();
+        old.iter_mut().for_each(write);
+        drop(old.remove(0));
 
-    copy("stopped", &site.path("restored/member"));
-    let mut restored = spawn(&site, &format!("{} --data-dir restored", flags[0]));
-    assert_split(&mut restored);
-    write(&mut second);
+        copy("stopped", &site.path("restored/member"));
+        let mut restored = spawn(&site, &format!("{} --data-dir restored", flags(&urls[0])));
+        restored.wait_for_line("lists its name or address as a member");
+        if old.len() == 1 {
+            write(&mut restored);
+        } else {
+            assert_split(&mut restored);
+            write(&mut old[0]);
+        }
+    }
 }
 
 #[track_caller]
@@ -165,6 +172,10 @@ fn assert_split(server: &mut Server) {
         curl.args(["--silent", "--noproxy", "*", "--data", KEY, &format!("{url}/v3/kv/range")]);
         such_that(output_text(&finish(curl)), |text| text.contains("two instances"))
     });
+    // A restart would only hide the conflict for a moment, so the liveness probe still passes.
+    let mut curl = Command::new("curl");
+    curl.args(["--fail", "--noproxy", "*", &format!("{url}/health?serializable=true")]);
+    assert!(finish(curl).status.success());
 }
 
 #[test]
