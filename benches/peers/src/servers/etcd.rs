@@ -25,7 +25,8 @@ use super::client::{Progress, State};
 
 /// etcd's default limit on the operations in a transaction.
 pub(crate) const TXN_PUTS: u64 = 128;
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// etcd takes over half a minute to compact three million changes.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Clones share one connection, which is opened on first use.
 #[derive(Clone)]

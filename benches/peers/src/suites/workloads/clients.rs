@@ -14,8 +14,9 @@ const PASSWORD: &str = "password";
 const READ_WRITE: u64 = 2;
 
 pub(super) async fn connections(trial: &mut Trial<'_>) -> Result<()> {
-    // Ten times as many would exceed the local ports, so only the puts grow further.
-    let count = trial.scaled(3000).min(10_000);
+    // Ten times as many would exceed the local ports and the usual limits on open files, so only the
+    // puts grow.
+    let count = trial.scaled(3000).min(3000);
     let connections: Vec<_> = (0..count).map(|_| trial.connect()).collect::<Result<_>>()?;
     small_puts(&connections, PREFIX, count).await?;
     let puts = small_puts(&connections, PREFIX, trial.scaled(10_000));
