@@ -21,6 +21,8 @@ use crate::common::{SHORT_TIMEOUT_MS, SKIFF, TIMEOUT_VARIABLE, Wait, output_text
 const TIMEOUT: Duration = Duration::from_secs(50);
 /// These pages run with the program's default timeouts. The others get short ones, to save time.
 const WITH_DEFAULT_TIMEOUTS: [&str; 2] = ["docs/tutorial-server.md", "docs/upgrading.md"];
+/// A page with this link expects its reader to have run that section of the tutorial.
+const PRACTICE_CLUSTER: &str = "](tutorial-server.md#create-the-cluster)";
 
 fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap()
@@ -38,7 +40,15 @@ fn script_of(page: &str) -> String {
     let blocks = blocks_of(&text).filter(|block| !block.contains("cargo "));
     let script: String = blocks.collect();
     assert!(script.contains("skiff "), "{page} has no commands");
-    script
+    if text.contains(PRACTICE_CLUSTER) { practice_cluster() + &script } else { script }
+}
+
+/// The tutorial's commands that create the practice cluster.
+fn practice_cluster() -> String {
+    let tutorial = read("docs/tutorial-server.md");
+    let (_, rest) = tutorial.split_once("\n## Create the cluster\n").unwrap();
+    let (section, _) = rest.split_once("\n## ").unwrap();
+    blocks_of(section).collect()
 }
 
 /// A loopback address that one page has to itself, since all pages use the same ports.
