@@ -194,8 +194,14 @@ fn help_after(words: &[&str]) -> Result<String, String> {
 
 #[test]
 fn every_page_is_in_the_table_of_contents() {
+    const FOR_CONTRIBUTORS: &str = "docs/pitfalls.md";
+    assert!(read("CONTRIBUTING.md").contains(&format!("]({FOR_CONTRIBUTORS})")));
+
     let contents = read("docs/SUMMARY.md");
-    for (page, _) in pages().iter().filter(|(page, _)| page != "docs/SUMMARY.md") {
+    for (page, _) in pages() {
+        if page == "docs/SUMMARY.md" || page == FOR_CONTRIBUTORS {
+            continue;
+        }
         let link = page.strip_prefix("docs/").map_or_else(|| format!("../{page}"), str::to_owned);
         assert!(contents.contains(&format!("]({link})")), "{page}");
     }
