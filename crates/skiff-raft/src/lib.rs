@@ -100,6 +100,7 @@ mod guides {
         Feed: "feed.md",
         Groups: "groups.md",
         Guarantees: "guarantees.md",
+        Hosts: "hosts.md",
         LargeState: "large-state.md",
         Leadership: "leadership.md",
         Monitoring: "monitoring.md",

@@ -1,4 +1,4 @@
-//! The trial of "A hung disk" in `docs/groups.md`.
+//! The trial of "A hung disk" in `docs/hosts.md`.
 //!
 //! Only the first group writes. The others sleep, so they depend on their host to notice the disk.
 //! Reads hang too, but only after the host has noticed, as when the page cache is evicted.

@@ -1,4 +1,4 @@
-//! The trial of a host's reclaiming ("A full volume" in `docs/groups.md`).
+//! The trial of a host's reclaiming ("A host's volume" in `docs/limits.md`).
 //!
 //! An idle group has an entry in the journal's oldest segment, while another group overwrites one
 //! key with more data than the volume holds. The writes can only succeed if the journal copies that

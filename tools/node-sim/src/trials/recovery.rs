@@ -1,4 +1,4 @@
-//! The trial of a member whose volume has space again ("A full volume" in `docs/groups.md`).
+//! The trial of a member whose volume has space again ("A host's volume" in `docs/limits.md`).
 //!
 //! The leader's quorum needs that member. The leader must accept commands as soon as the member
 //! reports space, and not only after the member's next periodic message.
