@@ -1,4 +1,4 @@
-//! The trials of "When items cannot be saved" in `docs/feed.md`.
+//! The trials of "When items cannot be saved" in `docs/limits.md`.
 //!
 //! A redb node cannot save its feed's history, for lack of descriptors. Its checkpoints must wait
 //! if the node keeps a hold, and must proceed otherwise.

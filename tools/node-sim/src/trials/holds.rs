@@ -1,4 +1,4 @@
-//! The trial of "Holds on a host" in `docs/feed.md`.
+//! The trial of "Holds on a host" in `docs/limits.md`.
 //!
 //! Many groups of a host have a hold that never advances. Each hold is below the protected size,
 //! but together they exceed the volume. The writes can only succeed if the groups share that size,
