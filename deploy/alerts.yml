@@ -1,5 +1,5 @@
 # Prometheus alert rules for Skiff. Scrape each cluster as one job whose name starts with `skiff`.
-# The runbook in docs/deployment.md has an entry for each alert.
+# docs/diagnosis.md explains each alert and its remedy. The annotation `runbook` names the entry.
 #
 # Unknown values and leader-only values on other nodes are NaN, which no comparison below matches.
 groups:
@@ -11,6 +11,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-node-is-down
           summary: "{{ $labels.instance }} does not answer scrapes"
       - alert: SkiffTargetsAbsent
         # Without targets, no other rule can fire. The first part names a job that had targets in the
@@ -25,6 +26,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#prometheus-has-no-targets
           summary: 'Prometheus has no targets for {{ or $labels.job "any Skiff job" }}'
       - alert: SkiffSeveralLeaders
         # The scrapes around a failover can show two leaders. Each group of a host has its own.
@@ -33,6 +35,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#two-instances
           summary: "{{ $value }} nodes of {{ $labels.job }} lead at once"
       - alert: SkiffSeveralInstances
         expr: count by (job) (group by (job, cluster_instance) (skiff_instance_info == 1)) > 1
@@ -40,6 +43,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#two-instances
           summary: "The nodes of {{ $labels.job }} belong to {{ $value }} instances with separate data"
       - alert: SkiffNoLeader
         # The last operand covers a job whose targets are all down, or export none of these series.
@@ -51,6 +55,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#the-cluster-has-no-leader
           summary: "No node of {{ $labels.job }} reports that it is the leader"
       - alert: SkiffRequestsRefused
         expr: skiff_condition{impact!="warning"} == 1
@@ -58,6 +63,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#conditions
           summary: "{{ $labels.node }} refuses requests: {{ $labels.code }}"
       - alert: SkiffDataUnsaved
         expr: skiff_condition{code="data-unsaved"} == 1
@@ -65,6 +71,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#data-is-corrupt-or-missing
           summary: "{{ $labels.node }} has corrupt data and could lose writes if it restarts"
       - alert: SkiffLeaderTaskStuck
         expr: skiff_condition{code="leader-task-stuck"} == 1
@@ -72,6 +79,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-leader-task-is-stuck
           summary: "A leader task on {{ $labels.node }} does not end, and cannot run there again"
       - alert: SkiffLimitApproaching
         # The excluded codes have rules of their own.
@@ -86,6 +94,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#conditions
           summary: "{{ $labels.node }} may soon refuse requests: {{ $labels.code }}"
       - alert: SkiffNoFaultTolerance
         # One or two voters never tolerate a failure.
@@ -94,6 +103,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#the-cluster-tolerates-no-failure
           summary: "One more failure stops {{ $labels.job }}"
       - alert: SkiffPeerDisconnected
         expr: skiff_peer_connected == 0
@@ -101,6 +111,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#members-are-disconnected
           summary: "{{ $labels.node }} has no connection to {{ $labels.peer }}"
       - alert: SkiffFrequentElections
         # A rolling restart of three nodes causes up to three changes. A host sums the changes of its
@@ -115,6 +126,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#elections-are-frequent
           summary: "The leader of {{ $labels.job }} keeps changing"
       - alert: SkiffReplicationLag
         expr: skiff_peer_trails_by_seconds > 30
@@ -122,6 +134,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-member-lags
           summary: "{{ $labels.peer }} is more than 30 s behind the leader"
       - alert: SkiffStateMachineStuck
         expr: skiff_apply_lag_entries > 0 and changes(skiff_applied_index[2m]) == 0
@@ -129,6 +142,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#the-state-machine-is-stuck
           summary: "{{ $labels.node }} does not apply committed entries"
 
   - name: skiff-hosts
@@ -139,6 +153,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#a-group-lacks-a-replica
           summary: "{{ $value }} groups of {{ $labels.node }} lack a replica on some host"
       - alert: SkiffGroupsUnready
         # By default, a host exports neither the conditions nor the leaders of single groups.
@@ -147,6 +162,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-group-lacks-a-replica
           summary: "{{ $value }} replicas on {{ $labels.node }} are not ready"
 
   - name: skiff-storage
@@ -156,12 +172,14 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#members-have-diverged
           summary: "{{ $labels.node }} found that the members' states differ"
       - alert: SkiffMigrationFailed
         expr: skiff_condition{code="migration-failed"} == 1
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-migration-has-failed
           summary: "A migration has failed on {{ $labels.node }}, which keeps its old schema"
       - alert: SkiffDiskLow
         expr: skiff_disk_free_bytes / skiff_disk_total_bytes < 0.25
@@ -169,6 +187,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-disk-is-full
           summary: "The volume of {{ $labels.node }} has less than 25% free"
       - alert: SkiffDiskAlmostFull
         # Writes are refused at 5% at the earliest.
@@ -177,6 +196,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#a-disk-is-full
           summary: "The volume of {{ $labels.node }} has less than 10% free"
       - alert: SkiffSlowDisk
         # A tenth of the default minimum election timeout.
@@ -185,12 +205,14 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-disk-is-slow
           summary: "More than 1% of the log writes of {{ $labels.node }} take over 100 ms"
       - alert: SkiffStorageErrors
         expr: increase(skiff_storage_trouble_total[10m]) > 0
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#data-is-corrupt-or-missing
           summary: "{{ $labels.node }} had slow, refused or failed disk operations"
 
   - name: skiff-tls
@@ -203,6 +225,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-certificate-expires
           summary: "The certificate of {{ $labels.node }} is in the last fifth of its lifetime"
       - alert: SkiffCaExpiring
         expr: >-
@@ -212,6 +235,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#a-certificate-expires
           summary: "A CA that {{ $labels.node }} trusts is in the last fifth of its lifetime"
       - alert: SkiffCertificateExpiryImminent
         # A week before the expiry, or in the last tenth of a short lifetime.
@@ -224,6 +248,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: docs/diagnosis.md#a-certificate-expires
           summary: "The certificate or a CA of {{ $labels.node }} is about to expire or has expired"
       - alert: SkiffTlsReloadFailed
         expr: skiff_tls_reload_failed == 1
@@ -231,6 +256,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#tls-files-are-rejected
           summary: "{{ $labels.node }} rejected its new TLS files"
       - alert: SkiffPlaintextAccepted
         # Only on nodes that have a certificate, so that it marks an unfinished migration.
@@ -239,6 +265,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#access-is-too-open
           summary: "{{ $labels.node }} has a certificate but still accepts plaintext connections"
   - name: skiff-backups
     rules:
@@ -249,6 +276,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#backups-are-too-old
           summary: "{{ $labels.job }} has no backup from the last 26 hours"
 
       - alert: SkiffBackupMetricAbsent
@@ -261,6 +289,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#backups-are-too-old
           summary: "No node of {{ $labels.job }} reports the age of its backups any more"
 
       - alert: SkiffBackupJobTooOld
@@ -274,4 +303,5 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: docs/diagnosis.md#backups-are-too-old
           summary: "{{ $labels.namespace }}/{{ $labels.cronjob }} has not succeeded in the last 26 hours"

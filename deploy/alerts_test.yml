@@ -20,6 +20,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, instance: "a:9464", severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-node-is-down
               summary: a:9464 does not answer scrapes
 
   - name: a quota is nearly reached, and then reached
@@ -36,12 +37,14 @@ tests:
         exp_alerts:
           - exp_labels: { node: a, code: etcd-quota-low, impact: warning, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#conditions
               summary: "a may soon refuse requests: etcd-quota-low"
       - eval_time: 9m
         alertname: SkiffRequestsRefused
         exp_alerts:
           - exp_labels: { node: a, code: etcd-quota-reached, impact: degraded, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#conditions
               summary: "a refuses requests: etcd-quota-reached"
 
   - name: a node cannot save its state
@@ -56,6 +59,7 @@ tests:
         exp_alerts:
           - exp_labels: { node: a, code: data-unsaved, impact: warning, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#data-is-corrupt-or-missing
               summary: "a has corrupt data and could lose writes if it restarts"
 
   - name: a failover is not an outage, but a lost quorum is
@@ -74,6 +78,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#the-cluster-has-no-leader
               summary: No node of skiff reports that it is the leader
 
   - name: all nodes are down
@@ -87,6 +92,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#the-cluster-has-no-leader
               summary: No node of skiff reports that it is the leader
 
   - name: no fault tolerance, across a leader change and not for a single node
@@ -111,6 +117,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#the-cluster-tolerates-no-failure
               summary: One more failure stops skiff
 
   - name: a disconnected peer, but not a removed one
@@ -127,6 +134,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, peer: b, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#members-are-disconnected
               summary: a has no connection to b
 
   - name: repeated elections, but not a rolling restart
@@ -141,6 +149,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#elections-are-frequent
               summary: The leader of skiff keeps changing
 
   - name: a lagging member
@@ -157,6 +166,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, peer: b, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-member-lags
               summary: b is more than 30 s behind the leader
 
   - name: a stuck state machine, but not a busy or idle one
@@ -181,6 +191,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#the-state-machine-is-stuck
               summary: a does not apply committed entries
 
   - name: divergence
@@ -195,6 +206,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#members-have-diverged
               summary: a found that the members' states differ
 
   - name: a migration fails
@@ -211,6 +223,7 @@ tests:
           - exp_labels:
               { job: skiff, node: a, code: migration-failed, impact: warning, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-migration-has-failed
               summary: A migration has failed on a, which keeps its old schema
 
   - name: a volume fills
@@ -227,6 +240,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-disk-is-full
               summary: The volume of a has less than 25% free
       - { eval_time: 23m, alertname: SkiffDiskAlmostFull, exp_alerts: [] }
       - eval_time: 26m
@@ -234,6 +248,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-disk-is-full
               summary: The volume of a has less than 10% free
 
   - name: a slow disk beside a fast one
@@ -258,6 +273,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-disk-is-slow
               summary: More than 1% of the log writes of a take over 100 ms
 
   - name: a storage error fires and resolves
@@ -272,6 +288,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#data-is-corrupt-or-missing
               summary: a had slow, refused or failed disk operations
       - { eval_time: 15m, alertname: SkiffStorageErrors, exp_alerts: [] }
 
@@ -289,6 +306,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-certificate-expires
               summary: The certificate of a is in the last fifth of its lifetime
       - { eval_time: 89m, alertname: SkiffCertificateExpiryImminent, exp_alerts: [] }
       - eval_time: 91m
@@ -296,12 +314,14 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-certificate-expires
               summary: The certificate or a CA of a is about to expire or has expired
       - eval_time: 105m
         alertname: SkiffCertificateExpiryImminent
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-certificate-expires
               summary: The certificate or a CA of a is about to expire or has expired
 
   - name: a CA with a lifetime of 100 minutes
@@ -318,12 +338,14 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-certificate-expires
               summary: A CA that a trusts is in the last fifth of its lifetime
       - eval_time: 91m
         alertname: SkiffCertificateExpiryImminent
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-certificate-expires
               summary: The certificate or a CA of a is about to expire or has expired
 
   - name: a rejected reload, but not files that were briefly incomplete
@@ -340,6 +362,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#tls-files-are-rejected
               summary: a rejected its new TLS files
 
   - name: an unfinished migration, but not a node without TLS
@@ -358,6 +381,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#access-is-too-open
               summary: a has a certificate but still accepts plaintext connections
 
   - name: backups that stopped on all hosts, but not on one of two
@@ -376,6 +400,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff-stale, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#backups-are-too-old
               summary: skiff-stale has no backup from the last 26 hours
 
   - name: a CronJob that never succeeded, and one that did
@@ -394,6 +419,7 @@ tests:
         exp_alerts:
           - exp_labels: { namespace: a, cronjob: skiff-backup, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#backups-are-too-old
               summary: a/skiff-backup has not succeeded in the last 26 hours
 
   - name: three leaders, but not a failover, the groups of a host, or the leader of another job
@@ -414,6 +440,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff-split, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#two-instances
               summary: 3 nodes of skiff-split lead at once
 
   - name: two instances, but not the former instance of a node
@@ -431,6 +458,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff-split, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#two-instances
               summary: The nodes of skiff-split belong to 2 instances with separate data
 
   - name: a job loses all its targets, while another loses one
@@ -447,6 +475,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff-gone, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#prometheus-has-no-targets
               summary: Prometheus has no targets for skiff-gone
 
   - name: the only job loses its targets, and the alert outlasts the job's history
@@ -459,12 +488,14 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#prometheus-has-no-targets
               summary: Prometheus has no targets for skiff
       - eval_time: 25h
         alertname: SkiffTargetsAbsent
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#prometheus-has-no-targets
               summary: Prometheus has no targets for any Skiff job
 
   - name: the backup metric disappears, but not if it moves, never existed, or its job is gone
@@ -484,6 +515,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff-replaced, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#backups-are-too-old
               summary: No node of skiff-replaced reports the age of its backups any more
 
   - name: a stuck leader task has an alert of its own
@@ -499,6 +531,7 @@ tests:
         exp_alerts:
           - exp_labels: { node: a, code: leader-task-stuck, impact: warning, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-leader-task-is-stuck
               summary: A leader task on a does not end, and cannot run there again
 
   - name: hosts lead groups, and then none
@@ -517,6 +550,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#the-cluster-has-no-leader
               summary: No node of skiff reports that it is the leader
 
   - name: repeated elections on hosts, but not a rolling restart or a drained host
@@ -541,9 +575,11 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#elections-are-frequent
               summary: The leader of skiff keeps changing
           - exp_labels: { job: skiff-detailed, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#elections-are-frequent
               summary: The leader of skiff-detailed keeps changing
 
   - name: groups lack a replica for longer than a restart
@@ -561,6 +597,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: critical }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-group-lacks-a-replica
               summary: 8 groups of a lack a replica on some host
 
   - name: some replicas of a host are not ready
@@ -577,4 +614,5 @@ tests:
         exp_alerts:
           - exp_labels: { job: skiff, node: a, severity: warning }
             exp_annotations:
+              runbook: docs/diagnosis.md#a-group-lacks-a-replica
               summary: 2 replicas on a are not ready

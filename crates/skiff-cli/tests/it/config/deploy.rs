@@ -37,7 +37,7 @@ fn every_metric_in_the_alert_rules_exists() {
 #[test]
 fn every_alert_has_a_test_and_a_runbook_entry() {
     let tests = read("deploy/alerts_test.yml");
-    let guide = read("docs/deployment.md");
+    let guide = read("docs/diagnosis.md");
     for alert in read("deploy/alerts.yml").lines().filter_map(|line| line.split("alert: ").nth(1)) {
         assert!(tests.lines().any(|line| line.ends_with(alert)), "no test fires {alert}");
         assert!(guide.contains(&format!("`{alert}`")), "the runbook lacks {alert}");
