@@ -1,4 +1,9 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Where to start
+//!
+//! A driver calls [`Raft::step`] with each [`Input`], and [`Raft::poll`] for each [`Output`].
+//! [`Config::seed`] is the source of all randomness, and a [`Position`] identifies an entry.
 #![warn(clippy::print_stdout)]
 #![no_std]
 #![allow(clippy::disallowed_macros, reason = "the dev profile enables this crate's assertions")]

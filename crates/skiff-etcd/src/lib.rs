@@ -1,4 +1,9 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Where to start
+//!
+//! Start a node with a [`Store`], and pass that node to a [`Server`]. To move data from etcd or
+//! back, use [`Import`] and [`Export`].
 #![warn(clippy::print_stdout)]
 
 mod config;

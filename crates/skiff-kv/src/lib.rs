@@ -1,4 +1,9 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Where to start
+//!
+//! [`Kv`] applies each [`Command`], and answers each [`Query`]. [`MAX_KEY_BYTES`] and
+//! [`MAX_VALUE_BYTES`] are the limits behind [`Response::Refused`].
 #![warn(clippy::print_stdout)]
 
 mod command;

@@ -1,4 +1,8 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Where to start
+//!
+//! A driver calls [`Node::step`] with each [`Input`], and [`Node::poll`] for each [`Output`].
 #![warn(clippy::print_stdout)]
 
 mod incoming;

@@ -1,4 +1,16 @@
 #![doc = include_str!("../README.md")]
+//!
+//! ## Contents
+//!
+//! - [`Check`] tests a state machine and its timer, given a command generator. In a clone, see
+//!   `docs/state-machines.md`.
+//! - [`Workload`] adds reads and a custom history check.
+//! - [`SimPlan`] describes, executes, traces and minimises a run.
+//! - [`Campaign`] runs many seeds in parallel and counts the states [`Reached`].
+//! - [`linearizability`] checks a history against any model. It is independent of the simulator.
+//! - [`crash_points`] cuts the power at every point of short scripted runs.
+//! - [`explore`] tries every order of events in a small cluster, breadth first.
+//! - [`mutants`] lists deliberate bugs in Skiff that the simulator must detect.
 #![warn(clippy::print_stdout)]
 
 mod campaign;

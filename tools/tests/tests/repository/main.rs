@@ -7,3 +7,4 @@ mod architecture;
 mod ci;
 mod house;
 mod pitfalls_doc;
+mod readmes;
