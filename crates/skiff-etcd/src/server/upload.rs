@@ -1,4 +1,9 @@
 //! Request bodies: the bound on their memory, and the parts that no call reads.
+//!
+//! Some HTTP clients lose a response that arrives while they are still sending. The JSON gateway
+//! therefore reads and discards the rest of a refused request before it responds. It does so for up
+//! to `DISCARDS_MAX` requests at a time, within their `UPLOAD_TIMEOUT`, but not for a `Watch` or
+//! `LeaseKeepAlive` stream without a `Content-Length`.
 
 use std::{
     pin::Pin,

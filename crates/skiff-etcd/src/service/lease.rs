@@ -1,4 +1,8 @@
 //! The Lease service. Renewals go through the log, so that a change of leader cannot lose them.
+//!
+//! A follower answers a renewal as soon as the leader has applied it, so a stall of that follower's
+//! disk ends no lease. If the leader's disk stalls, the node repeats the renewal at each
+//! `REPEAT_INTERVAL`, so that the next leader can answer it.
 
 mod pacer;
 
