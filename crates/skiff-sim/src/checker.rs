@@ -23,6 +23,43 @@
 //! that assumption undetectably, as a lying disk does. A correct node may then vote twice or lose a
 //! committed entry, so `strict` ignores violations, whereas `named` reports them in every run.
 //!
+//! # The names of failures
+//!
+//! A failure has the name of its module, except for the following. A path with a directory is
+//! below `world/`.
+//!
+//! | Name | Module |
+//! |---|---|
+//! | `answers` | `responses` |
+//! | `durable_before_told` | `durability` |
+//! | `fates` | `commit_status` |
+//! | `snapshots` | `snapshots`, `snapshot_transfers`, `stubs` |
+//! | `sleep` | `sleep`, `liveness/sleep_trial`, `liveness/sleeping_timer` |
+//! | `timers` | `timers`, `liveness/timer_trial`, `liveness/distant_timer_trial` |
+//! | `stalls` | `stalls`, `liveness/stall_trial` |
+//! | `recovery` | `durable_log`, `durable_identity`, `node/recovery` |
+//! | `linearizable` | `clients/history` |
+//! | `outsiders` | `faults/outsiders` |
+//! | `liveness` | `liveness/progress`, `liveness/stability`, `liveness/transfer_trial` |
+//! | `succession` | `liveness/succession_trial` |
+//! | `claims` | `liveness/successors` |
+//! | `busy_group` | `liveness/busy_group`, `liveness/removed_leader` |
+//! | `slow_cluster` | `liveness/slow_cluster`, `liveness/slow_leader`, `liveness/paused_node` |
+//! | `forwarding`, `health`, `one_cluster` | The module of that name in `liveness/` |
+//!
+//! These properties have no module, and are checked where their facts are known:
+//!
+//! | Name | Property |
+//! |---|---|
+//! | `equal_states` | After the faults, the healthy nodes have equal states. |
+//! | `marks` | Compaction never passes the newest checkpoint; a shutdown checkpoint is complete. |
+//! | `leaving` | A graceful shutdown ends on time. |
+//! | `set_aside` | A node quarantines its files only if others preserve the committed entries. |
+//! | `no_false_alarm` | A node with a healthy disk is not reported to have lost its log. |
+//! | `no_stop` | A node with a healthy disk does not stop. |
+//! | `state_machine`, `wire`, `no_panic` | No state machine error, undecodable message or panic. |
+//! | `determinism` | One seed in a hundred is run twice, with the same result. |
+//!
 //! # An example
 //!
 //! Suppose that a bug lets a follower acknowledge entry 7 before its write is synced:

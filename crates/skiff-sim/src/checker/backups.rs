@@ -1,5 +1,7 @@
 //! A requested snapshot or backup covers every entry acknowledged before the request, and contains
 //! exactly the state applied up to its last entry (dissertation chapter 5 and section 6.4).
+//!
+//! Each backup must also be restorable, which `world::clients` checks.
 
 use skiff_replica::{Index, Position};
 

@@ -1,5 +1,7 @@
 //! The last event of each kind agrees with the node's status, so a program that follows only the
 //! events has the right picture. [`stalls`](super::stalls) checks the events of a stall.
+//!
+//! The kinds are the role, the leader, each peer, a wait and a full disk.
 
 use std::collections::BTreeSet;
 

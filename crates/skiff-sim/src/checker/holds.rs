@@ -7,6 +7,9 @@
 //!
 //! The checker sees a node only between events, and one event can both change the holds and compact
 //! or promote. It therefore accepts an action that was allowed at any point of the event.
+//!
+//! The first rule assumes a sound disk. Once the faults have ended, every node must have a complete
+//! copy of the held feed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! A snapshot contains the membership in effect at its last entry, and a node that installs it
 //! adopts that membership (dissertation 5.1). A learner is promoted only once caught up (4.2.1).
+//!
+//! A successful demotion leaves a learner, and a successful removal is committed.
+//! `world::clients::changes` checks those two rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

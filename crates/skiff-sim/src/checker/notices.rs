@@ -6,6 +6,8 @@
 //! - A leader starts no planned change of leader while a leader task is finishing.
 //! - The writes during a measurement of the free space are deducted from its result.
 //! - A follower that is asked to trim its log compacts all that its snapshot allows.
+//!
+//! The scenario `finishing-task` exercises the rule for leader tasks.
 
 use skiff_replica::{
     Index, Replica,

@@ -1,6 +1,9 @@
 //! A linearizable read sees every entry that any node knew to be committed at request time
 //! (dissertation 6.4). A bounded-staleness read sees every entry committed before its staleness
 //! bound, and a read with a minimum index sees that index.
+//!
+//! The staleness bound is measured on the reader's clock. Only a node without leases may reject a
+//! lease read.
 
 use skiff_replica::Index;
 

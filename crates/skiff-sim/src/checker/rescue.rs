@@ -7,7 +7,10 @@
 //! snapshot. A *stub* is a snapshot without content that refers to the state machine's files, so it
 //! is useless while those are *displaced*: deleted or replaced while open.
 //!
-//! This checker also chooses the reports, for plans with [`Feature::DataFaults`].
+//! A node must retry a failed snapshot in time.
+//!
+//! This checker also chooses the reports, for plans with [`Feature::DataFaults`]. Only the scenario
+//! `data-faults` has that feature.
 //!
 //! [`Feature::DataFaults`]: crate::plan::Feature::DataFaults
 

@@ -4,6 +4,8 @@
 //! Commands are identified by their content, and equal commands may be sent several times. The
 //! checker therefore counts: a command must not be committed more often than it was submitted
 //! without being rejected. `world::clients::attempts` checks that responses are unique and timely.
+//!
+//! An indexed command must be at the index that it returns.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! State machines that have applied the same entries have the same timer. A timer's command is
 //! committed no earlier than its time, and again only if the timer was still set after it.
+//!
+//! The first rule also holds after a restore. Without faults, a timer must fire within a second.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,25 @@
 //! Generates a plan from a seed. Each fault class is disabled in half of the runs, so that classes
 //! also occur in isolation, and a bug that one class masks shows up in another run.
+//!
+//! | Feature | Share of the seeds |
+//! |---|---|
+//! | Busy nodes, which handle events in batches | A half |
+//! | Clients with sessions | A half |
+//! | Indexed commands, and reads with bounded staleness or a minimum index | A half |
+//! | Bursts of ordered commands, sometimes with commands over 16 KiB | A third |
+//! | Commands that set the timer | A quarter |
+//! | A stall timeout (0.1 to 1 s) and a commit interval (1 to 12 ms) | A half |
+//! | Durable state machines | A third |
+//! | Snapshots on demand | A half of those with durable state machines |
+//! | Postponed checkpoints | An eighth of those with durable state machines |
+//! | Leases on all or some nodes, sometimes with uneven election timeouts | A third |
+//! | Staleness tracking | Five in nine |
+//! | Priorities | A sixth |
+//! | Sleep | A quarter |
+//! | A host's notices | A sixth |
+//! | Delayed inputs | A half of those with notices |
+//!
+//! Leases and demotions need a working leader, so some of their seeds keep only one fault in five.
 
 mod extras;
 mod faults;

@@ -3,6 +3,9 @@
 //! Such a plan has no steps and no faults, and nearly all options have their defaults. It differs
 //! from the others in its [`Slowness`], and [its trial](crate::trials::Trial::SlowCluster) makes
 //! all calls.
+//!
+//! The cluster has three or five voters, standalone or on hosts. Its timeouts are those of
+//! `skiff serve` or the library's defaults, and its pauses stay below the election timeout.
 
 use std::time::Duration;
 

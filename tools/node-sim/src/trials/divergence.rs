@@ -2,6 +2,8 @@
 //!
 //! One member diverges, and no operator asks for a comparison. All other members must report that
 //! member. It must stop, and the reports must end once it has rejoined.
+//!
+//! A report of a divergence that no step or trial has planted fails any plan.
 
 use std::time::Duration;
 

@@ -10,6 +10,8 @@
 //!
 //! Every request must succeed within its bound, the leaders must stay, and each server must receive
 //! each command [about once](traffic). The group's record shows that no command is applied twice.
+//!
+//! One transfer of leadership is allowed: away from a slow disk, or to a higher priority.
 
 mod requests;
 mod traffic;

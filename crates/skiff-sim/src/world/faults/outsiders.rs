@@ -2,6 +2,9 @@
 //!
 //! The outsider contacts each running node at one instant, over a connection of its own. The other
 //! checkers then verify that the cluster is unharmed.
+//!
+//! The wiped node must stop on meeting a member that lists it. A non-member must not be able to
+//! mark data as stale, even with a member's node ID.
 
 use std::collections::BTreeMap;
 

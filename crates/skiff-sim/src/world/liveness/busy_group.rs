@@ -3,6 +3,10 @@
 //!
 //! The checks run at the end of a run, on clusters of their own. Each message takes one `TICK`, and
 //! the client sends a command as soon as the previous one is answered.
+//!
+//! The group may send at most 4.5 messages per command. Forwarded commands and reads must not wait
+//! for a delayed commit index, leases must be renewed, and a follower that misses entries must not
+//! campaign.
 
 use std::mem;
 

@@ -3,6 +3,9 @@
 //!
 //! The check runs at the end of a run, on a cluster of its own. Each response contains the number
 //! of commands applied so far, which exposes a lost, repeated or wrongly answered command.
+//!
+//! Without that request, the follower must redirect the client. A repeated session command must be
+//! applied once, and get the same response at every node.
 
 use bytes::{Buf, Bytes};
 use skiff_replica::transport::{Ask, Outcome, SessionAsk};

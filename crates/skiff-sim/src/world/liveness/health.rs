@@ -3,6 +3,9 @@
 //! The check runs at the end of a run, on a cluster of its own. First one follower and then both
 //! receive no entries, as behind a network that drops large packets. The leader must report each
 //! problem once it has lasted for the progress timeout, and neither earlier nor after its end.
+//!
+//! A voter that stores nothing must not count as fault tolerance, and a leader that cannot commit
+//! must report that. A busy, idle or briefly lagging cluster must have neither report.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,9 @@
 //! The checks run at the end of a run, on real replicas in a small network of their own. The seed
 //! selects a situation: two nodes that were restored or recovered from one cluster, or two
 //! new nodes whose peer list has a third address.
+//!
+//! Two restores of one cluster must both be unready, but a test copy or a stranger must cause no
+//! conflict. A bootstrap must wait if two listed names lead to one node, but accept `localhost`.
 
 use skiff_replica::{
     Input, InstanceId, Lineage, Notice,

@@ -1,4 +1,9 @@
 //! Within a deadline, the healthy nodes must follow one leader, serve requests and apply all entries.
+//!
+//! With priorities, leadership must first reach the highest priority among the healthy voters. If a
+//! learner with a higher priority is promoted later, leadership must move to it, and `stability`
+//! starts again. If every disk permanently takes over a third of an election timeout per write, no
+//! voter is fit, and the leader must stay whatever its priority.
 
 use skiff_replica::{Call, Index, Standing};
 

@@ -4,6 +4,10 @@
 //! The trial disturbs the group in stages. After each, it waits for a *rest*: a period in which all
 //! healthy nodes sleep and no message is sent. It then checks the effect of the disturbance, and
 //! causes the next.
+//!
+//! The group must also ignore a repeated `Sleep`, and the members must succeed a crashed leader in
+//! order of priority. One scenario fills all disks: the group must sleep, and move its leadership
+//! within 3 s once the followers have space.
 
 use skiff_replica::{
     Input, Notice,

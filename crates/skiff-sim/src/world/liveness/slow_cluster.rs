@@ -8,6 +8,9 @@
 //!
 //! The check runs at the end of a run, on a cluster of its own. The nodes have the library's default
 //! timeouts, which are shorter than many of the round trips.
+//!
+//! Round trips take up to 400 ms, links have 5 Mbit/s or more, syncs take up to 500 ms, and each
+//! node is paused briefly.
 
 use bytes::Bytes;
 use fastrand::Rng;

@@ -3,6 +3,9 @@
 //!
 //! The decoy gets a higher priority than the other followers, so a leader that ignores the handicap
 //! chooses it. If the handicap is a low priority, the other followers get the higher one instead.
+//!
+//! The trial needs three or more voters, all healthy. If all state machines are slow, leadership
+//! must stay unless one gets ahead. If all nodes shut down, the leader must not wait.
 
 use std::collections::VecDeque;
 

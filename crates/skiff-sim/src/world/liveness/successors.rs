@@ -6,6 +6,8 @@
 //! cluster has the same lineage, so lineage alone does not prove that this instance was replaced.
 //!
 //! The checks run at the end of a run, on copies of a member's directory.
+//!
+//! The stop must not happen if the successor is overridden.
 
 use skiff_replica::{
     Call, Consistency, Event, FEATURE_LEVEL, Input, InstanceId, Job, Lineage, LinkId, Token,

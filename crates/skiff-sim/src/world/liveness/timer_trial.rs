@@ -1,5 +1,7 @@
 //! A timer is set, the cluster is idle, and then all nodes restart, so that only the log knows the
 //! time. The timer must fire on time. Once the cluster has recovered, a distant timer is tried.
+//!
+//! The timer may be late by at most `LOSS_MAX`, plus the time without a leader.
 
 use skiff_replica::{LogTime, core::Raft};
 
