@@ -1,5 +1,6 @@
 """Runs the image `skiff-etcd` in services that were written for an image of etcd."""
 
+import shutil
 from pathlib import Path
 
 import install
@@ -52,4 +53,6 @@ def run(workspace: Workspace, image: Path) -> None:
 
     check("milvus", f"etcd {MILVUS.flags}", MILVUS.variables, "/etcd")
     check("apisix", "", APISIX.variables, "/bitnami/etcd")
+    # runc has created that mount point in the root file system, which all containers here share.
+    shutil.rmtree(runtime.rootfs / "bitnami")
     check("full-path", "/usr/local/bin/etcd", APISIX.variables, "/var/lib/etcd")
