@@ -45,7 +45,7 @@ impl GroupCopy {
             if files.any(|it| it.file_name().to_string_lossy().starts_with("aside-")) {
                 output::note(format_args!(
                     "warning: the quarantined files {}/journal/aside-* may hold more writes of \
-                     group {group}; see \"Save a last replica\" in docs/groups.md",
+                     group {group}; see \"Save a last replica\" in docs/hosts.md",
                     dir.display()
                 ));
             }

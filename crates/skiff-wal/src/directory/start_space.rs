@@ -17,8 +17,8 @@ use crate::{
 
 /// The file's name. Internal: it is not part of the API.
 pub const NAME: &str = "START-SPACE";
-/// The file has this fraction of a segment: 2 MiB by default, which holds a batch with the largest
-/// default command.
+/// The file has this fraction of a segment: 2 MiB by default, which holds a last batch of ordinary
+/// commands. A larger batch can be copied only if the volume has further space.
 const SEGMENT_DIVISOR: u64 = 8;
 
 /// Runs `open`. If the volume is full, deletes the file to free its space and runs `open` again.
