@@ -15,6 +15,9 @@
 //! opens that group in the journal, and starts a driver. The reservation ends with the driver.
 //! Deleting and importing take the same reservation, so they never overlap with a running group.
 //! The `supervisor` performs these operations on behalf of the program.
+//!
+//! A host knows a group with its own `data_dir` or `persistence` only from the call of `start`
+//! until the replica stops.
 
 mod builder;
 mod handler;

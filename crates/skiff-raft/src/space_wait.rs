@@ -1,4 +1,7 @@
 //! Lets a storage engine wait for disk space, instead of stopping its node.
+//!
+//! On a host, each group that waits keeps one of the pool's 256 threads, and a redb group can be
+//! one of the four groups that may write a snapshot at once.
 
 use std::{
     io, thread,

@@ -7,6 +7,9 @@
 //! The gate is therefore open only during a batch or a checkpoint, and not during their commits. A
 //! read holds a [`Pass`], for which the next commit and the end of the batch wait. A view that the
 //! read returns needs no pass, because its transaction has begun.
+//!
+//! If the write-ahead log is over 16 MiB and waits to restart, reads also wait for the first second
+//! of a batch.
 
 use std::{
     sync::{Arc, Condvar, Mutex, PoisonError},

@@ -1,4 +1,9 @@
 //! A transport's settings, and the limits derived from them.
+//!
+//! Incoming connections may use three quarters of the process's file descriptors, and each counts
+//! as three sockets. Clients get at most three quarters of those connections, so members can always
+//! connect. For example, a limit of 1,024 descriptors allows 256 connections, of which 192 may be
+//! clients.
 
 use std::time::Duration;
 

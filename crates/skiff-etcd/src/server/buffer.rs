@@ -6,6 +6,10 @@
 //!
 //! No call waits for memory, because calls that each hold a part of theirs could wait for each
 //! other forever. A call that finds none fails with `too many requests`.
+//!
+//! A transaction counts as about 1 KiB for each comparison and operation at any level, and fails
+//! with `too many operations in txn request` if it could never fit. A JSON body above 64 KiB counts
+//! as a further 1 KiB per object while it is converted.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //! This module decides who the client is and when its connection must close; `route` serves the
 //! requests in between. A node is *serving* once it has caught up with its cluster, unless it has
 //! been removed or superseded, has lost its data or has stopped, or its server shuts down.
+//!
+//! When the node stops serving, two kinds of call are reset with `REFUSED_STREAM`, which gRPC
+//! retries by itself: a call that had no effect, and a waiting Lock or Campaign with a lease that
+//! the client supplied.
 
 use std::{
     net::SocketAddr,

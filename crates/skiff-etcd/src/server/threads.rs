@@ -12,6 +12,9 @@
 //!
 //! For example, a put is decoded on its connection's thread, which queues the command for the node.
 //! The node's thread replicates and applies the command, and wakes the connection to respond.
+//!
+//! Even if the node's own thread serves everything, thousands of busy connections do not delay the
+//! node's heartbeats.
 
 use std::{
     io,

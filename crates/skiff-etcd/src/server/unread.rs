@@ -16,6 +16,10 @@
 //! A call may never read again, for example a watch whose client takes no responses. So if the pool
 //! is used up, the connections with the oldest reservations are closed. Only if those are too recent
 //! or too small is the connection closed that needs the memory.
+//!
+//! `FREE_FRAMES` is 32,768, and one small frame can keep a buffer of about 16 KiB alive. Only the
+//! limit on connections bounds that memory. A connection's other buffers are not charged either,
+//! nor is its state for each stream, including a refused call whose error the client has not read.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -2,6 +2,9 @@
 //!
 //! Readiness includes a linearizable read, so no event announces its changes. While any stream is
 //! open, the node probes itself periodically, and all streams share the result.
+//!
+//! When the node stops or is removed, a stream reports `NOT_SERVING` and ends with `Unavailable`.
+//! The only service has the empty name; a stream for any other name gets `SERVICE_UNKNOWN`.
 
 use std::{sync::Arc, time::Duration};
 

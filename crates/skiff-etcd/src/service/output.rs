@@ -11,6 +11,9 @@
 //! Before it is encoded, a message holds a list of its keys, at some hundred bytes each, which no
 //! reservation covers yet. During a wait for memory, `built` and `rebuildable` drop that list, and
 //! build it again afterwards. `large` keeps its list, and `LARGE_JOBS` limits how many do so.
+//!
+//! The budget covers neither the part of a response above 128 MiB, nor the list of a response that
+//! examines more than 2,048 keys. A node builds two such responses at a time.
 
 use std::{io::Write, sync::Arc, thread::available_parallelism};
 

@@ -11,6 +11,12 @@
 //!
 //! `Client::group` cannot wait for the hosts' answers. A handle that is made while the instance is
 //! not connected therefore chooses its `Cluster` at its first request.
+//!
+//! That request waits for the hosts to answer, so `EGROUP` can take a second longer. `forget_group`
+//! retires the `Cluster` even if the instance has not changed.
+//!
+//! Unlike other requests, `Client::status` does not wait for a group that a host only stores: it
+//! fails with `EGROUP`, and says that the replica is stored.
 
 use std::{
     collections::HashMap,

@@ -16,6 +16,8 @@
 //! `survey` finds the hosts and the groups, and `mover` takes these steps for one group. `target` looks
 //! for faults, and `leftovers` removes empty replicas at the end. The source leaves a group only by a
 //! replacement, which keeps the member's role and the number of voters.
+//!
+//! The source gets its mark before the first move, and keeps it if the drain fails.
 
 mod leftovers;
 mod mover;

@@ -18,6 +18,24 @@
 //! For example, a node has a checkpoint at entry 100, has stored segments that start at 2 and at
 //! 130, and crashes. It applies the entries from 101 on again, into a new segment. Saving that
 //! segment removes the one at 130, and the one at 2 is from then on read only up to entry 100.
+//!
+//! The node and each feed keep about 1 MiB of encoded items in memory, besides the items of the
+//! current batch. Items count towards `checkpoint_after_bytes`, so they make a checkpoint due. They
+//! also make a snapshot due: after 64 MiB of items with snapshots on demand, and otherwise after at
+//! least 256 MiB. On a small volume, the snapshot comes sooner.
+//!
+//! If a save fails, a restart can rebuild the items only by applying their commands again. A node
+//! therefore omits the checkpoint at its shutdown while items cannot be saved. For other
+//! checkpoints, the rule depends on holds:
+//!
+//! - Without a hold, checkpoints and snapshots proceed, because they free the disk.
+//! - With a hold, checkpoints wait while the disk is full, while the process has no file descriptor
+//!   left, and after a failure of the store that stops the node at its next write. Once more than
+//!   1 MiB of items is unsaved, the checkpoint goes ahead, because it may be what frees the disk.
+//!   For the same reason, a full snapshot never waits.
+//!
+//! After any other I/O error, the node repeats the save once. If that fails too, checkpoints
+//! proceed.
 
 mod segment;
 

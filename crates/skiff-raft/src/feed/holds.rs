@@ -1,4 +1,7 @@
 //! Lets a feed's consumer hold back compaction on all nodes.
+//!
+//! A call for a new or unchanged hold waits while the node copies the held commands from another
+//! member, and can time out.
 
 use std::collections::BTreeMap;
 

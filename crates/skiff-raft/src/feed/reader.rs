@@ -11,6 +11,12 @@
 //!
 //! A reader is *strict* if it was opened at a cursor. At a gap, a strict reader fails and stays
 //! where it is. Any other yields `FeedItem::Skipped` and continues.
+//!
+//! A cursor can be older than the log and still work. Suppose that a cursor is at index 100, the
+//! log starts at 151, and entries 101 to 150 held no commands. The feed has missed nothing, so it
+//! continues. The reader knows this from the history, which covers only the entries that the node
+//! has applied itself, and survives a restart once the node has used feeds, sessions or emitted
+//! items. Without that history, as after catching up from a snapshot, the feed returns `Compacted`.
 
 use std::{collections::VecDeque, sync::Arc};
 

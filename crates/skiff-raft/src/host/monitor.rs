@@ -1,4 +1,7 @@
 //! Publishes a host's metrics, and logs the changes of its groups in summary.
+//!
+//! `skiff_host_groups` and `skiff_host_groups_underreplicated` lag by up to a second for every
+//! 2,500 groups.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

@@ -4,6 +4,8 @@
 //! each group would find out by delaying its next request. Here the first write that hangs is enough.
 //!
 //! The watchdog does no I/O and uses no blocking thread, since both may hang with the disk.
+//!
+//! The news reaches 2,000 groups per second, so the last of 10,000 reacts 5 s after the first.
 
 use std::{
     collections::BTreeSet,

@@ -4,6 +4,11 @@
 //! (`mark` in the code) makes its data durable together with the log position and the sessions. The
 //! log is compacted only up to the last checkpoint. One is due after a number of entries or bytes,
 //! when the node becomes idle, and when it would let a full disk take commands again.
+//!
+//! The last case arises if only the space that is reserved for unsynced data makes the disk count
+//! as full. The checkpoint then starts at once, provided that the reserved size is free, because
+//! one that did not fit would block reads too. Otherwise the node refuses commands until space is
+//! freed or the idle time has passed.
 
 use skiff_core::{self as core, Index, Instant, Position, Run};
 

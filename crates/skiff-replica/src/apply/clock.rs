@@ -3,6 +3,9 @@
 //! Each member counts on from the time of its last entry while it runs and knows a leader. Members
 //! with the same last entry share their counts, and a new leader continues from its own. So the log
 //! time never goes back, never runs ahead of real time, and stands still during an outage.
+//!
+//! Log time also passes while the cluster is idle and no timer is set. A new leader loses such idle
+//! time only if that leader and all nodes that voted for it were down or cut off during that time.
 
 use skiff_core::{self as core, Instant, LogTime, Payload, Position, Term, Token};
 use skiff_transport::Body;

@@ -3,6 +3,9 @@
 //! The node runs a linearizable read of its own. Once that completes, the state machine has every
 //! command acknowledged before the read began. Only this node's clock is involved, so neither
 //! message delays nor the other clocks can break the bound.
+//!
+//! The replicas of a group skip the periodic read so that they can sleep, and confirm that they are
+//! current only when a bounded-staleness read needs it.
 
 use skiff_core::{self as core, Instant, Token};
 

@@ -9,6 +9,10 @@
 //! ```
 //!
 //! The bound applies to both parts together.
+//!
+//! A hold that this node has compacted past still keeps the remaining log, up to the same bound.
+//! The consumer may be reading from another member, and can use this node again once its hold has
+//! advanced into that log.
 
 mod bound;
 mod chunks;

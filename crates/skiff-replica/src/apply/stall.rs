@@ -1,4 +1,8 @@
 //! Detects a state machine that makes no progress.
+//!
+//! A state machine is stalled if it has entries to apply and finishes no batch within the stall
+//! timeout. A batch is all committed entries, up to 1 MiB, and ends early once it has taken 50 ms.
+//! An engine's own `apply_batch` must allow that.
 
 use skiff_core::{Index, Instant};
 

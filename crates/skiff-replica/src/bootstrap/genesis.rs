@@ -1,4 +1,8 @@
 //! Sends and verifies the genesis: the state and membership that a cluster starts with.
+//!
+//! A state above 4 MiB is streamed into the initial snapshot, and restored from there. The node
+//! deletes that snapshot once a newer snapshot or a stub exists and all of the cluster's first
+//! members have joined. Later members receive a newer snapshot.
 
 use bytes::Bytes;
 use skiff_core::{LogTime, Membership, Position};

@@ -5,6 +5,9 @@
 //! `max_election_timeout`. It becomes fit again after a faster write, or once its log has been idle
 //! for twenty times that timeout. Its priority has no effect while two slow writes lie within the
 //! last ten times that timeout. `membership/fitness.rs` applies these rules.
+//!
+//! A transfer can still fail, and depose the leader, in two cases: a slow target has not written
+//! twice since it started, or the disks of the other voters are slow.
 
 use skiff_core::Instant;
 

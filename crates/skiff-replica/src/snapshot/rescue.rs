@@ -16,6 +16,15 @@
 //! An unapplied entry cannot be saved this way. The node then saves what it has applied, and takes
 //! a second snapshot once it has applied that entry from its cache or installed a peer's snapshot.
 //! If it fails to read the entry instead, it stops, and its next start repairs the log from a peer.
+//!
+//! A backup or a transfer of an older snapshot would delay the new snapshot, so the node ends it.
+//!
+//! | Finding | When the node notices |
+//! |---|---|
+//! | A log entry is corrupt | When it is read for a member or a feed, or a host reclaims space |
+//! | The newest snapshot is missing, or its header is corrupt | Within a second |
+//! | The snapshot's content is corrupt | When the snapshot is sent to a member |
+//! | The state machine's file was deleted or replaced | Within a second, and at each checkpoint |
 
 use skiff_core::{Index, Instant};
 

@@ -1,5 +1,9 @@
 //! Snapshots on demand: chooses between a full snapshot and a stub, which has no content and stands
 //! for the durable state machine's checkpoint.
+//!
+//! A member supplies a snapshot for a peer's repair only once its own log is intact. A node that
+//! finds its log or a stub corrupt while running takes a full snapshot, and stores a new stub if
+//! that snapshot fails.
 
 use super::{Snapshots, next_meta};
 use crate::{apply::Member, context::Context, job::Job, machine::Checkpoint, types::GENESIS};

@@ -1,4 +1,7 @@
 //! Reads the common name of a certificate, in each string type that etcd reads.
+//!
+//! Those types are `UTF8String`, `PrintableString`, `IA5String`, `NumericString`, `BMPString` and
+//! `T61String`, which is read as Latin-1. A name of another type counts as absent.
 
 use x509_parser::{asn1_rs::Tag, parse_x509_certificate};
 

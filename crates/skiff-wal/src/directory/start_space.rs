@@ -4,6 +4,17 @@
 //! It returns that space before it ends, but cannot begin on a volume that another program has
 //! filled. So the directory has one file without data, which such a start deletes and then creates
 //! again. A host has a [larger reserve](crate::journal) for the same purpose.
+//!
+//! The file does not cover every case:
+//!
+//! - A start needs more space if the last write before a crash was larger than the file, or if the
+//!   log must begin a new segment.
+//! - A start keeps a smaller file if another program takes some of the space meanwhile, or if the
+//!   start must rewrite a file that a power cut has emptied. The next start with enough free space
+//!   restores the full size.
+//! - A node without space exits instead of waiting if it is quarantining its files to rejoin, or
+//!   bootstrapping a cluster with a large initial state. On a copy-on-write file system, it also
+//!   exits at its first write as a member, or during a large write.
 
 use std::sync::{Arc, Once};
 

@@ -1,4 +1,7 @@
 //! The directories of a host, and the files of its groups.
+//!
+//! A finished deletion of a group does not affect files that are later created in that group's
+//! directory.
 
 use std::{
     fs, io,

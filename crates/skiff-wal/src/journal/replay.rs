@@ -1,4 +1,7 @@
 //! Rebuilds the table from the journal, and decides which groups its corruption affects.
+//!
+//! An unreadable sector counts as a corrupt page. A vote can be hidden only by several corrupt
+//! batches, or by one corrupt batch just before a crash.
 
 use std::ops::Range;
 

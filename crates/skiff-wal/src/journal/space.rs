@@ -17,6 +17,25 @@
 //! For example, another program fills the volume, and the operator deletes a group. The tombstone
 //! goes into a reserve segment. Reclaiming then frees the group's segments: the first ones refill
 //! the reserve, and the others return to the volume, which ends the shortage.
+//!
+//! The reserve has four segments plus a sixteenth of the logs. A segment is 1/64 of the volume,
+//! from 4 to 16 MiB. The floor is 2.5% of the volume or 32 MiB, whichever is less, and a write is
+//! large if it has over 16 KiB of commands. While the journal cannot refill the reserve, the groups
+//! refuse commands.
+//!
+//! A group that has accepted a large write just before the journal became short is *blocked*: it
+//! retries that write until space returns, and stores no later entry meanwhile. Its leadership
+//! moves to a host with space, if there is one. Groups can also be blocked in two other cases:
+//!
+//! - On a volume below about 100 MiB, or with a small `disk_reserve_bytes`, the groups resume
+//!   before the journal accepts large writes again.
+//! - Hundreds of groups send commands that free space in the same second, on a volume without any
+//!   free space.
+//!
+//! The reserve has limits too. Its part for snapshots has half a segment, and it has nothing for a
+//! state machine's own files. To move a command that is larger than a segment, the journal needs
+//! that command's size in free space. A copy-on-write file system needs new blocks even to
+//! overwrite a file.
 
 use std::mem;
 

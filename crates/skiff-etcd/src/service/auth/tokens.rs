@@ -1,4 +1,7 @@
 //! Tokens are signed with a replicated key, so they work on every node without a log entry.
+//!
+//! A node records the last use of up to 262,144 tokens. At that limit, it forgets the uses of the
+//! older half.
 
 use std::{
     collections::HashMap,

@@ -10,6 +10,15 @@
 //! transport does not report when it has sent an answer, so `measure` polls the unsent bytes, and
 //! `admit` then releases the waiting requests that fit. A *link* is one connection. A reservation
 //! *lapses* when it is released without an answer; see `RESERVATION_LIFETIME`.
+//!
+//! The thresholds are fractions of the budget:
+//!
+//! | Use of the budget | With the default | Effect |
+//! |---|---|---|
+//! | A quarter | 24 MiB | Slow readers' requests with large answers wait. |
+//! | A quarter, by waiting requests alone | 24 MiB | Further requests that would wait get `EBUSY`. |
+//! | Half | 48 MiB | All requests with large answers wait. |
+//! | All | 96 MiB | Slow readers are disconnected. |
 
 use std::{
     cmp::Reverse,

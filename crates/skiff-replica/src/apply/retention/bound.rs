@@ -9,6 +9,11 @@
 //! Beyond that, a group can rely on 20 KiB.
 //!
 //! [`space_policy`] computes the disk's limit and the protected size.
+//!
+//! The protected size is 5% of the volume, but at most `disk_reserve_bytes` plus two segments, and
+//! at least half a segment. On a host it is at most `disk_reserve_bytes`. Entries that the log
+//! keeps anyway, such as those of `log_keep`, do not count as freed. A group that drops a hold to
+//! free space also compacts the entries of `log_keep`.
 
 use crate::{context::Context, log_io::space_policy};
 

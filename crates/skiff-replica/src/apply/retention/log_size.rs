@@ -3,6 +3,9 @@
 //! Unlike the core's count, the estimate includes padding and the entries of earlier processes, so
 //! that restarts do not raise the limit of a hold. The writes of this process are counted. The
 //! store tells only the total size of the inherited entries, so those count as equally large.
+//!
+//! After a restart, the estimate can be too low by one segment, or by three segments on a
+//! copy-on-write file system.
 
 use std::collections::VecDeque;
 
