@@ -1,6 +1,9 @@
 //! A counter that stores its state in an embedded database, so the state need not fit in memory. A
 //! crash at any moment neither loses nor repeats a command.
 //!
+//! `cargo nextest run -p skiff-raft --test it durable::` tests that by killing the program under
+//! load. `just soak` runs that test for minutes.
+//!
 //! ```text
 //! cargo run -p skiff-raft --example durable_counter -- 127.0.0.1:7001 data-1 127.0.0.1:7002 127.0.0.1:7003
 //! ```

@@ -13,6 +13,9 @@
 //! The XOR of both halves is the instance's *family*. [`At::random`](crate::At::random) depends on
 //! the family alone, so a recovered instance replays its predecessor's log with the same results.
 //! A restored instance gets a new family, whose lower 32 bits are its predecessor's upper 32.
+//!
+//! Each recovery or restore raises the *generation*, and only a higher generation supersedes a
+//! lower one. Two survivors that are recovered separately have the same generation.
 
 use skiff_core::NodeId;
 use skiff_storage::InstanceId;

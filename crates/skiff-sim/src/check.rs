@@ -1,5 +1,15 @@
 //! Tests a user's state machine in one call.
 //!
+//! First, three copies of the state machine receive the same 300 commands, and must respond
+//! identically, byte for byte. After every 25 commands, the check compares the states of two
+//! copies, and restores the third from a snapshot. It also captures a snapshot and writes it only
+//! 25 commands later. Those commands must not change the snapshot's content.
+//!
+//! Then the state machine runs in simulated clusters of one to seven nodes, with process, clock,
+//! network and disk faults. Responses are compared across nodes. After the faults end, the cluster
+//! must make progress and all states must match. For a small state machine, the default of 200
+//! clusters is about 900,000 events.
+//!
 //! ```
 //! use serde::{Deserialize, Serialize};
 //! use skiff_replica::{At, StateMachine};

@@ -1,4 +1,8 @@
 //! `skiff doctor`: checks a cluster's health, and names each problem and its remedy.
+//!
+//! To avoid false alarms, a problem that an election, a restart or a burst of load can cause is
+//! reported only if it lasts. A *note* names a given address that leads to no member, or a learner
+//! that receives a snapshot.
 
 use std::time::Duration;
 

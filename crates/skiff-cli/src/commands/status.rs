@@ -1,4 +1,15 @@
 //! `skiff status`: the statuses of all members, found from any one.
+//!
+//! The table has the nodes in `--nodes` first, then the other members by name. A given address has
+//! `--timeout` to respond, but a discovered or disconnected member only 1 s, or 3 s if no
+//! connection to it has failed. The command fails if no given address responds, if its addresses
+//! lead to two instances, or if a node with a conflict is not ready.
+//!
+//! Below the table are the fault tolerance, conditions, connection errors, read lease and
+//! priorities. Control characters are escaped. With TLS, the output adds the trusted CAs, rejected
+//! reloads, plaintext connections, and each node's mode, certificate and number of revocations.
+//! `--links` lists the members first, and a plaintext client that has just left with a count of 0
+//! connections.
 
 mod priorities;
 mod remarks;

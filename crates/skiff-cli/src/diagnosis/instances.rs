@@ -1,4 +1,7 @@
 //! Detects two instances of the cluster.
+//!
+//! If the given nodes are all ready and belong to one instance, the finding is only a warning.
+//! Otherwise the doctor runs no other check.
 
 use skiff::{MemberStatus, Status};
 

@@ -1,4 +1,8 @@
 //! Connections between running members: unreachable addresses and partitions.
+//!
+//! A partition shows only once a member has noticed it: after an election timeout at the earliest,
+//! or after 2 s in a sleeping group. If packets are dropped in one direction, `one-way-partition`
+//! becomes `partition` once TCP times out.
 
 use skiff::transport::Cause;
 

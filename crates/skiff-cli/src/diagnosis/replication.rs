@@ -1,4 +1,6 @@
 //! Members that have diverged, are stuck, or lag behind the leader.
+//!
+//! Divergence is read from the members' last comparison. The doctor starts none.
 
 use indicatif::HumanBytes;
 use skiff::{NodeStanding, Problem, Role, Status};

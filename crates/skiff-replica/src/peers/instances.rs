@@ -8,6 +8,11 @@
 //! A recovery continues the old log on a surviving node, and a restore starts a new log from a
 //! backup. A *hello* is the handshake message in which a peer states its instance, name, address
 //! and commit index.
+//!
+//! A node that bootstrapped alone, is still alone and may bootstrap stops when a larger cluster
+//! lists it as a member. Any other node keeps running, and reports the conflict until twenty
+//! maximum election timeouts after the last contact. The conflict fails its readiness if an
+//! instance at least as large as its own lists its address.
 
 use std::collections::BTreeMap;
 

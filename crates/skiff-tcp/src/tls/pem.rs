@@ -1,4 +1,7 @@
 //! Credentials as text, and the directory that holds them.
+//!
+//! Each file may have up to 4 MiB. CRLF line ends, byte-order marks and UTF-16 are accepted. A file
+//! with mixed encodings or a malformed section is refused.
 
 use std::{
     fmt, fs,

@@ -1,4 +1,11 @@
 //! A directory of backups that are named after their date, as `skiff backup --keep` writes them.
+//!
+//! A run writes `skiff-incoming.backup`, verifies it, and names it after the time and the instance.
+//! If that name is taken, the backup gets the next free second. Only then are older backups
+//! deleted. A file counts only if it has such a name, and a valid header and length. The date of a
+//! file with any other name is its modification time.
+//!
+//! `skiff serve --backup-dir` looks for the newest backup every 10 s, and reads only the headers.
 
 use std::{
     fs::{self, File, TryLockError},

@@ -1,4 +1,10 @@
 //! Directory creation, atomic file replacement and the lock of a tree.
+//!
+//! Commands on the same tree wait up to 30 s for each other. None changes a holder's `mode` file.
+//!
+//! A command syncs its changes, and fails if the disk reports an error. It only warns if a
+//! directory allows no sync: on some network shares, if the directory is unreadable, or if another
+//! program on Windows has it open.
 
 use std::{
     fs::{self, File, TryLockError},

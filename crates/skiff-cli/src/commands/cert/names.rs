@@ -1,4 +1,8 @@
 //! Validation of holder names, which are also directory names, and of host names.
+//!
+//! A holder's name has at most 200 bytes, and contains no comma, space, slash or control character.
+//! It does not start with `.` or `-`, and does not end with `.`. Two names must differ by more than
+//! case, and the name `ca` is reserved.
 
 use std::net::IpAddr;
 

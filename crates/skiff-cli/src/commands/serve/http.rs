@@ -1,4 +1,6 @@
 //! The HTTP server for metrics, the liveness and readiness probes, and the status page.
+//!
+//! It accepts GET and HEAD. `status_page::listener` limits its connections.
 
 use std::{
     convert::Infallible,
