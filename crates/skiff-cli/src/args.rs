@@ -144,8 +144,9 @@ Example:
 
     /// Check that all members have the same state
     #[command(after_help = "\
-Nodes also compare automatically, about every million entries (`skiff serve --compare-after`). A
-node that diverges from the majority stops and reports where. Exit code 5 if any node diverged.
+Nodes also compare automatically, a few seconds after a write or a restart (see `skiff serve
+--compare-after`). A node that diverges from the majority stops and reports where. Exit code 5 if
+any node diverged.
 
 Example:
   skiff compare --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
