@@ -3,9 +3,6 @@
 //! A follower answers a renewal as soon as the leader has applied it, so a stall of that follower's
 //! disk ends no lease. If the leader's disk stalls, the node repeats the renewal at each
 //! `REPEAT_INTERVAL`, so that the next leader can answer it.
-//!
-//! At most 256 renewals of a stream are in flight, and 32,768 of all streams, besides one for each
-//! stream. Beyond that, a stream waits.
 
 mod pacer;
 

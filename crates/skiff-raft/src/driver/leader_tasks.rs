@@ -10,12 +10,6 @@
 //! The leader checks once per heartbeat interval whether it has waited too long for a graceful run.
 //! A removal or demotion that cannot begin yet, for example because too few voters respond, neither
 //! withdraws the permit nor waits for a run.
-//!
-//! | Change of leader | The longest wait for the run |
-//! |---|---|
-//! | `stop`, priority, last resort, replacement | `stall_timeout`, or 5 s if that is off |
-//! | A requested transfer, `leave`, removal, demotion | Also at most half of the request's timeout |
-//! | A fault, or `set_available(false)` | None |
 
 use std::{collections::BTreeMap, time::Duration};
 

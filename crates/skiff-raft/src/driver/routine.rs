@@ -12,7 +12,7 @@
 //! space when that changes. The steady groups of a host therefore share a fixed rate of checks. They
 //! cannot omit the checks altogether, because no event reports a deleted file or a lagging member.
 //!
-//! The checks become rarer from 50 busy groups on, but run at least every 10 s. `Node::status`
+//! The checks become rarer above 50 busy groups, but run at least every 10 s. `Node::status`
 //! always builds a new status, and a group with a `Node::watch` or with `group_metrics` keeps the
 //! interval of one second for its status. Such a watch shows a new connection up to a second late,
 //! but a new leader or a lost connection at once.

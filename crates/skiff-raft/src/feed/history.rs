@@ -30,9 +30,9 @@
 //!
 //! - Without a hold, checkpoints and snapshots proceed, because they free the disk.
 //! - With a hold, checkpoints wait while the disk is full, while the process has no file descriptor
-//!   left, and after a failure of the store that stops the node at its next write. Once more than
-//!   1 MiB of items is unsaved, the checkpoint goes ahead, because it may be what frees the disk.
-//!   For the same reason, a full snapshot never waits.
+//!   left, and after a failure of the store that stops the node at its next write. Once the history
+//!   in memory exceeds `AWAITED_BYTES_MAX`, the checkpoint goes ahead, because it may be what frees
+//!   the disk. For the same reason, a full snapshot never waits.
 //!
 //! After any other I/O error, the node repeats the save once. If that fails too, checkpoints
 //! proceed.

@@ -2,9 +2,6 @@
 //!
 //! An address that is merely dialled may be mistyped, and lead to another deployment. Each group
 //! reports its changes when it publishes its status, so listing the addresses visits no group.
-//!
-//! A host names up to 64 addresses at which its groups have reached a member in the last 10
-//! minutes.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 

@@ -8,8 +8,6 @@
 //! the last command. A digest of 1 s is compared every 125 s.
 //!
 //! The schedule has no timer. A sleeping group is therefore compared when it next wakes.
-//!
-//! The rest keeps digests below 1% of a core. The groups of a host share that budget.
 
 use skiff_core::{Entry, Index, Instant, Payload, Position};
 use skiff_transport::Profile;

@@ -6,7 +6,7 @@
 //! A group may sleep while its timer is distant. The timer's deadline still applies then, and the
 //! entry that the leader appends at that deadline wakes the group.
 //!
-//! Because of the limit by tenure, a group's replica that has restarted appends about five extra
+//! Because of `TENURE_FACTOR`, a group's replica that has restarted appends about five extra
 //! empty entries in its first ten minutes as the leader. A host with thousands of timers is not
 //! fully idle during that time.
 

@@ -1,7 +1,6 @@
 //! Measures how long the log's writes take to become durable.
 //!
-//! Under load, the target of a transfer syncs its log three times while commands wait. A voter is
-//! therefore unfit to lead if each of its last two writes took over a third of
+//! A voter is unfit to lead if each of its last two writes took over a third of
 //! `max_election_timeout`. It becomes fit again after a faster write, or once its log has been idle
 //! for twenty times that timeout. Its priority has no effect while two slow writes lie within the
 //! last ten times that timeout. `membership/fitness.rs` applies these rules.

@@ -35,11 +35,6 @@
 //! `snapshot/schedule.rs` acts on 1, 2, 3 and 5, `apply/retention/bound.rs` on 4, `space.rs` on 6
 //! and 8, and the driver's `space_guard.rs` on 7.
 //!
-//! A snapshot must leave the least of 32 MiB, 1/32 of the volume and a quarter of the free space.
-//!
-//! The padding limit is 256 MiB or the size of the last snapshot, whichever is more, or 64 MiB with
-//! snapshots on demand. It is at most a quarter of the space available to the log.
-//!
 //! # An example
 //!
 //! A volume of 10 GiB has a log of 120 MiB, all of which a feed hold keeps. Segments have 16 MiB

@@ -16,7 +16,8 @@
 //! | Use of the budget | With the default | Effect |
 //! |---|---|---|
 //! | A quarter | 24 MiB | Slow readers' requests with large answers wait. |
-//! | A quarter, by waiting requests alone | 24 MiB | Further requests that would wait get `EBUSY`. |
+//! | A quarter, by waiting requests alone | 24 MiB | A request that would wait gets `EBUSY`. |
+//! | Three eighths | 36 MiB | Fast readers' requests with large answers wait too. |
 //! | Half | 48 MiB | All requests with large answers wait. |
 //! | All | 96 MiB | Slow readers are disconnected. |
 
