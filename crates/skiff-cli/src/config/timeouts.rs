@@ -4,10 +4,11 @@
 //! timeout, which must not exceed the maximum. A fixed default would conflict with many values of
 //! the other two, so each value that is not set follows those that are.
 //!
-//! The minimum is 1 s or three heartbeat intervals, whichever is longer. If the maximum is set, the
-//! minimum is at most half of it, but at least 150 ms if the maximum allows that. The maximum is
-//! twice the minimum, and at least 300 ms. The heartbeat interval is a third of the minimum, and at
-//! most 100 ms.
+//! A derived minimum is 1 s or three heartbeat intervals, whichever is longer. If the maximum is
+//! set, the minimum is at most half of it, but at least 150 ms if the maximum allows that. If the
+//! result would not exceed the heartbeat interval, the minimum equals the maximum instead. A
+//! derived maximum is twice the minimum, and at least 300 ms. A derived heartbeat interval is a
+//! third of the minimum, and at most 100 ms.
 //!
 //! For example, `--max-election-timeout-ms 300` alone gives 50, 150 and 300 ms.
 

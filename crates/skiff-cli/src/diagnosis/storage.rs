@@ -1,8 +1,7 @@
 //! Disks that are full, slow or gone.
 //!
-//! A disk is slow if the median of its last three log writes exceeds 150 ms, or a write has been
-//! pending for 1 s. Both limits grow by 1 ms for each 20 kB written. The finding clears 15 s after
-//! the last write, when the status no longer reports that median.
+//! `Problem::all` has the thresholds. `disk-slow` clears 15 s after the last write, when the status
+//! no longer reports a recent write.
 
 use indicatif::HumanBytes;
 use skiff::{Problem, Status, UnreadyCause};

@@ -13,7 +13,7 @@
 //! | Snapshots on demand | A half of those with durable state machines |
 //! | Postponed checkpoints | An eighth of those with durable state machines |
 //! | Leases on all or some nodes, sometimes with uneven election timeouts | A third |
-//! | Staleness tracking | Five in nine |
+//! | Staleness tracking | Five in nine of those without sleep |
 //! | Priorities | A sixth |
 //! | Sleep | A quarter |
 //! | A host's notices | A sixth |

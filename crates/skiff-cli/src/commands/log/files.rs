@@ -1,9 +1,10 @@
 //! Checks what a start needs besides the log: the snapshots, the state machine's files and a few
 //! small files. A node and a group keep these in the same form.
 //!
-//! The state machine's file is reported as not checked if several files could be the database, or
-//! if another engine has written the files. If the check fails while the file is changing, for
-//! example because a node in another container is using it, the file is reported as in use.
+//! The state machine's file is not checked if several files could be the database, or if another
+//! engine has written the files. That is reported only if the newest snapshot is a stub. If the
+//! check fails while the file is changing, for example because a node in another container is using
+//! it, the file is reported as in use.
 
 use std::{
     fs::{self, File},

@@ -1,6 +1,4 @@
 //! Shows what a slow membership change is waiting for.
-//!
-//! The reason is printed on stderr once the change has taken 3 s.
 
 use std::{convert::Infallible, time::Duration};
 

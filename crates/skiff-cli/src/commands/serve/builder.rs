@@ -1,8 +1,4 @@
 //! Passes the options of `skiff serve` to the library.
-//!
-//! In the library, new nodes with a peer list create their cluster after one maximum election
-//! timeout, and a starting node that finds no leader campaigns after the same time. The server
-//! waits at most three heartbeat intervals or 300 ms, whichever is longer.
 
 use std::time::Duration;
 

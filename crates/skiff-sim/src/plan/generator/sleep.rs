@@ -1,6 +1,4 @@
 //! Lets the groups of a quarter of the plans sleep.
-//!
-//! Requests pause in these plans, so that faults meet the group asleep.
 
 use crate::{
     plan::{Feature, MS, SimPlan},

@@ -4,7 +4,7 @@
 //! The check runs at the end of a run, on a cluster of its own. Each response contains the number
 //! of commands applied so far, which exposes a lost, repeated or wrongly answered command.
 //!
-//! Without that request, the follower must redirect the client. A repeated session command must be
+//! A client that does not ask for forwarding must be redirected. A repeated session command must be
 //! applied once, and get the same response at every node.
 
 use bytes::{Buf, Bytes};

@@ -7,7 +7,7 @@
 //!
 //! The checks run at the end of a run, on copies of a member's directory.
 //!
-//! The stop must not happen if the successor is overridden.
+//! A member that has overridden its successor must keep running.
 
 use skiff_replica::{
     Call, Consistency, Event, FEATURE_LEVEL, Input, InstanceId, Job, Lineage, LinkId, Token,
