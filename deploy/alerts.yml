@@ -190,7 +190,7 @@ groups:
           runbook: docs/diagnosis.md#a-disk-is-full
           summary: "The volume of {{ $labels.node }} has less than 25% free"
       - alert: SkiffDiskAlmostFull
-        # Writes are refused at 5% at the earliest.
+        # Writes are refused at 5% or less, except on a volume of a few hundred MiB.
         expr: skiff_disk_free_bytes / skiff_disk_total_bytes < 0.10
         for: 1m
         labels:
