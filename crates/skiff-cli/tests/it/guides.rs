@@ -248,6 +248,8 @@ fn every_command_that_a_page_names_is_known() {
             let words = ["$SKIFF_NODES", "ADDRESSES", "ADDRESS"]
                 .iter()
                 .fold(words.to_owned(), |words, name| words.replace(name, "127.0.0.1:7001"));
+            // Expands the parameters of a shell function, as for the tutorial's `start 1`.
+            let words = words.replace("$1", "1").replace(r#""${@:2}""#, "");
             // Many pages name the same command, and each check starts a process.
             if !checked.insert(words.clone()) {
                 continue;
