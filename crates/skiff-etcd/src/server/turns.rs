@@ -145,38 +145,35 @@ impl State {
     }
 }
 
+/// The clock is paused, so the order of the turns does not depend on the machine's load. `advance`
+/// moves the clock within the caller's turn, and then yields.
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::atomic::{AtomicUsize, Ordering},
-        thread,
-    };
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use tokio::task::JoinSet;
+    use tokio::{task::JoinSet, time::advance};
 
     use super::*;
 
     const CLIENTS: usize = 200;
     const STEPS: usize = 3;
 
-    /// Starts clients whose steps each take at least a quarter of a slice. Returns the number of
-    /// steps so far.
+    /// Starts clients whose steps each take a quarter of a slice. Returns the number of steps so far.
     fn start_clients(turns: &Turns, tasks: &mut JoinSet<()>) -> Arc<AtomicUsize> {
         let steps = Arc::<AtomicUsize>::default();
         for _ in 0..CLIENTS {
             let steps = Arc::clone(&steps);
             tasks.spawn(turns.clone().run(|| async move {
                 for _ in 0..STEPS {
-                    thread::sleep(SLICE / 4);
                     steps.fetch_add(1, Ordering::Relaxed);
-                    yield_now().await;
+                    advance(SLICE / 4).await;
                 }
             }));
         }
         steps
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn another_task_never_waits_for_more_than_a_few_steps() {
         let mut tasks = JoinSet::new();
         let steps = start_clients(&Turns::default(), &mut tasks);
@@ -192,7 +189,7 @@ mod tests {
         tasks.join_all().await;
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_new_client_goes_before_those_that_have_had_a_turn() {
         let turns = Turns::default();
         let mut tasks = JoinSet::new();
@@ -208,22 +205,21 @@ mod tests {
         tasks.join_all().await;
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_long_turn_costs_a_task_little_more_than_a_round() {
         let turns = Turns::default();
         let mut tasks = JoinSet::new();
         let steps = start_clients(&turns, &mut tasks);
         tasks.spawn(turns.run(|| async move {
-            thread::sleep(10 * SLICE);
             let before = steps.load(Ordering::Relaxed);
-            yield_now().await;
+            advance(10 * SLICE).await;
             let waited = steps.load(Ordering::Relaxed) - before;
             assert!(waited < CLIENTS * 3 / 2, "{waited} steps went first");
         }));
         tasks.join_all().await;
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn aborted_tasks_in_the_queue_hold_up_no_other() {
         let turns = Turns::default();
         let mut tasks = JoinSet::new();
