@@ -62,7 +62,7 @@ pub(super) struct Search<'a> {
     pub(super) examined: u64,
 }
 
-/// One bounded piece of a search.
+/// The result of one bounded step of a search.
 pub(super) struct Visit<'a> {
     /// The search has visited all changes to its range before this position.
     pub(super) position: u64,
