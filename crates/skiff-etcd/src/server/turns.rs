@@ -158,15 +158,18 @@ mod tests {
     const CLIENTS: usize = 200;
     const STEPS: usize = 3;
 
-    /// Starts clients whose steps each take a quarter of a slice. Returns the number of steps so far.
+    /// Starts clients whose steps each take about a quarter of a slice. Returns the number of steps
+    /// so far.
     fn start_clients(turns: &Turns, tasks: &mut JoinSet<()>) -> Arc<AtomicUsize> {
         let steps = Arc::<AtomicUsize>::default();
-        for _ in 0..CLIENTS {
+        for client in 0..CLIENTS {
             let steps = Arc::clone(&steps);
-            tasks.spawn(turns.clone().run(|| async move {
+            // As on a real clock, the clients' ranks differ. A tie would go to the earlier arrival.
+            let step = SLICE / 4 + Duration::from_nanos(client as u64);
+            tasks.spawn(turns.clone().run(move || async move {
                 for _ in 0..STEPS {
                     steps.fetch_add(1, Ordering::Relaxed);
-                    advance(SLICE / 4).await;
+                    advance(step).await;
                 }
             }));
         }
