@@ -313,7 +313,7 @@ impl<M: Snapshots> Applier<M> {
         run: &Run,
         tokens: &[(Index, Token)],
         responses: &mut Vec<(Token, M::Response)>,
-        is_overdue: &(dyn Fn() -> bool + Sync),
+        is_overdue: IsOverdue<'_>,
     ) -> Result<Index, ApplyError> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());

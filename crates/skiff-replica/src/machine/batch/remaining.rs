@@ -16,14 +16,15 @@
 //! An engine may have read the batch's last position in advance, and so must agree to an early end.
 //! So must each type that wraps the engine.
 
-use std::slice;
+use std::{panic::RefUnwindSafe, slice};
 
 use skiff_core::{Entry, Index, Position};
 
 const WINDOW_MAX: usize = 16;
 
-/// Whether a batch has used up its time. The replica has no clock of its own.
-pub(crate) type IsOverdue<'a> = &'a (dyn Fn() -> bool + Sync);
+/// Whether a batch has used up its time. The replica has no clock of its own. The bounds keep the
+/// auto traits of the public `Batch`.
+pub(crate) type IsOverdue<'a> = &'a (dyn Fn() -> bool + Sync + RefUnwindSafe);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EarlyEnd {
