@@ -17,7 +17,8 @@
 //!   is idle at that point sleeps too. A follower that still has work answers `Wake`.
 //! - A replica wakes for a request, a new or lost peer, or a message that means work. A follower
 //!   then sends `Wake` to its leader, because it expects heartbeats again.
-//! - A replica also wakes by itself after 10 to 20 minutes, or sooner if it is unfit to lead.
+//! - A replica also wakes by itself after 10 to 20 minutes, or sooner if it is unfit to lead or
+//!   withholds its priority.
 //!
 //! Sleep confirms no read and extends no lease, so a fault here can cost availability but not data.
 //! For example, a follower that misses `Sleep` times out, and its pre-vote wakes the leader.

@@ -78,9 +78,11 @@ impl Latency {
         self.outrun.is_some() && self.is_active(now, max_age)
     }
 
-    /// Whether two slow writes have completed within the last `period`, even with quick ones between.
-    pub(crate) fn is_erratic(&self, now: Instant, period: u64) -> bool {
-        self.slow_at[1].is_some_and(|at| now.since(at) < period)
+    /// A disk is erratic while two slow writes have completed within the last `period`, even
+    /// with quick ones between. Returns when that ends, or `None` if the disk is not erratic.
+    pub(crate) fn erratic_until(&self, now: Instant, period: u64) -> Option<Instant> {
+        let end = self.slow_at[1]?.after(period);
+        (now < end).then_some(end)
     }
 
     fn is_active(&self, now: Instant, max_age: u64) -> bool {
@@ -119,12 +121,13 @@ mod tests {
     fn a_disk_is_erratic_while_two_of_its_slow_writes_are_recent() {
         let mut latency = Latency::default();
         let mut now = Instant(0);
-        for (duration, is_erratic) in
-            [(90, false), (1, false), (80, true), (1, true), (1, false), (50, false), (70, false)]
+        let end = Some(Instant(440));
+        for (duration, until) in
+            [(90, None), (1, None), (80, end), (1, end), (1, None), (50, None), (70, None)]
         {
             latency.write_started(now);
             latency.write_done(now.after(duration), 50);
-            assert_eq!(latency.is_erratic(now.after(100), 350), is_erratic, "at {now:?}");
+            assert_eq!(latency.erratic_until(now.after(100), 350), until, "at {now:?}");
             now = now.after(100);
         }
     }

@@ -53,11 +53,12 @@ impl Application {
     }
 }
 
-/// Whether some recent log writes were too slow for a transfer. Such a node may be fit at the moment,
-/// but a mere preference is no reason to risk a failed election.
-pub(crate) fn has_erratic_disk(cx: &Context) -> bool {
+/// Until when the node withholds its priority, because some recent log writes were too slow for a
+/// transfer. `None` if it does not. Such a node may be fit at the moment, but a mere preference is
+/// no reason to risk a failed election.
+pub(crate) fn priority_withheld_until(cx: &Context) -> Option<Instant> {
     let period = cx.local.timeouts.election.saturating_mul(ERRATIC_TIMEOUTS);
-    cx.log.latency().is_erratic(cx.local.now, period)
+    cx.log.latency().erratic_until(cx.local.now, period)
 }
 
 /// The fitness of a member that is not shutting down.

@@ -127,7 +127,8 @@ impl Replica {
                 && self.raft().is_some_and(|it| it.leader().is_some()));
         // Otherwise the priority stays zero, so that it does not attract leadership to a node that
         // could not serve.
-        let is_fit = profile.fitness == Fitness::Fit && !fitness::has_erratic_disk(&self.cx);
+        let is_withheld = fitness::priority_withheld_until(&self.cx).is_some();
+        let is_fit = profile.fitness == Fitness::Fit && !is_withheld;
         if is_fit && is_current && !policy.last_resort {
             profile.priority = policy.priority;
         }

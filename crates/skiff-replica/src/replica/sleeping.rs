@@ -8,6 +8,7 @@ use skiff_transport::{Body, Fitness};
 
 use super::Replica;
 use crate::{
+    membership::fitness,
     pause::Pause,
     sleep::{Duties, Point, failover_rank, is_work, may_fall_asleep, wake_peers},
 };
@@ -174,7 +175,13 @@ impl Replica {
 
     /// Stops the timers, after the work that would otherwise wait until the replica wakes.
     fn fall_asleep(&mut self, point: Point) {
-        self.sleep.begin(point, self.profile().fitness == Fitness::Fit, &self.cx.local);
+        let is_fit = self.profile().fitness == Fitness::Fit;
+        self.sleep.begin(point, is_fit, &self.cx.local);
+        if is_fit {
+            // A sleeping replica sends no profile, so it must wake to offer its priority again.
+            // That includes a priority of zero, which the application may raise meanwhile.
+            self.sleep.end_by(fitness::priority_withheld_until(&self.cx));
+        }
         // Peers rely on the last hello and profile of whichever connection they prefer.
         for link in self.cx.peers.restart_hello_interval(&self.cx.local) {
             self.send_hello(link);

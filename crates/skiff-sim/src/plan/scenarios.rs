@@ -52,6 +52,7 @@ impl Scenario {
         Self { name: "lost-hellos", make: lost_hellos },
         Self { name: "disconnected-sleeper", make: disconnected_sleeper },
         Self { name: "idle-slow-disk", make: idle_slow_disk },
+        Self { name: "idle-erratic-disks", make: idle_erratic_disks },
         Self { name: "data-faults", make: data_faults },
         Self { name: "stale-demotion", make: stale_demotion },
         Self { name: "retried-removal", make: retried_removal },
@@ -277,6 +278,22 @@ fn idle_slow_disk(mut draft: Draft) -> Draft {
     draft.plan.calls.push(ClientCall::new(START + MS, seed, Request::Command, SECOND));
     let slow = Fault::SlowDisk { who: Who::Node(2), each: 400 * MS, nanos: LONG };
     draft.with(Feature::Sleep).fault(START, slow)
+}
+
+/// Every node has slow writes and then quick ones. The group falls asleep while all nodes are fit,
+/// but still withhold their priorities.
+fn idle_erratic_disks(mut draft: Draft) -> Draft {
+    for node in 0..3 {
+        let slow = Fault::SlowDisk { who: Who::Node(node), each: 120 * MS, nanos: LONG };
+        draft = draft.fault(START, slow);
+    }
+    for number in 0..4 {
+        let at = START + MS + number * 350 * MS;
+        let seed = draft.random.u64(..);
+        draft.plan.calls.push(ClientCall::new(at, seed, Request::Command, SECOND));
+    }
+    let transfer = Fault::Transfer { ask: Who::Leader, to: Successor::Node(Who::Node(1)) };
+    draft.with(Feature::Sleep).with(Feature::Priorities).fault(START + LONG + 250 * MS, transfer)
 }
 
 fn idle_timers(draft: Draft) -> Draft {
