@@ -240,6 +240,12 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             // The caller has already reported the delayed batch.
             ProcessEvent::Tick => {}
         }
+        // A leader that shuts down may stop before `run_jobs` observes its core. Its state machine
+        // still applies the last commit, so the checkers must see that commit now.
+        let node = &nodes[number];
+        if let Some(raft) = node.raft().filter(|raft| raft.is_leader() && node.is_shutting_down()) {
+            cx.reached.commits += cx.checkers.observe_commit(number, raft)?;
+        }
         Ok(())
     }
 

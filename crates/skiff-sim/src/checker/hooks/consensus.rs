@@ -59,11 +59,10 @@ impl Checkers {
         let observed = self.observed[node];
         let term = raft.term();
         let leads = raft.is_leader();
-        let committed = raft.committed();
         // Leading in a different term than at the last observation counts as an election too.
         let begins = leads && !(observed.leads && observed.term == term);
         let elected = if begins { last_index_at_election(raft) } else { observed.elected };
-        let now = Observed { term, leads, committed, elected, last: raft.last() };
+        let now = Observed { term, leads, elected, last: raft.last(), ..observed };
         self.observed[node] = now;
         let mut changed = Changed {
             elected: begins,
@@ -98,13 +97,21 @@ impl Checkers {
             let verdict = self.one_instance.serves(instance);
             self.strict("one_instance", verdict)?;
         }
-        if now.committed > observed.committed {
-            if now.leads {
-                self.strict("commit_rule", commit_rule::advanced(raft, observed.committed))?;
-            }
-            changed.newly_committed = self.commits(raft, observed.committed)?;
-        }
+        changed.newly_committed = self.observe_commit(node, raft)?;
         Ok(changed)
+    }
+
+    /// The part of [`observe`](Self::observe) that checks the commit index. Returns how many
+    /// entries the node was the first to commit.
+    pub(crate) fn observe_commit(&mut self, node: usize, raft: &Raft) -> Checked<u64> {
+        let before = std::mem::replace(&mut self.observed[node].committed, raft.committed());
+        if raft.committed() <= before {
+            return Ok(0);
+        }
+        if raft.is_leader() {
+            self.strict("commit_rule", commit_rule::advanced(raft, before))?;
+        }
+        self.commits(raft, before)
     }
 
     /// Checks that the entries that a node has committed after index `before` are durable and
