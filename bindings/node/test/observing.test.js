@@ -5,6 +5,7 @@ const { Console } = require('node:console');
 const fs = require('node:fs');
 const path = require('node:path');
 const { PassThrough } = require('node:stream');
+const { text } = require('node:stream/consumers');
 const { test } = require('node:test');
 
 const Node = require('..');
@@ -53,11 +54,11 @@ test('each logger gets the log of its own node', async (t) => {
   }
 });
 
-test('the console gets one line of plain text, and dropped lines are counted', () => {
+test('the console gets one line of plain text, and dropped lines are counted', async () => {
   const output = new PassThrough();
   const node = { id: 'a', options: { logger: new Console(output) } };
   writeLog(node, { level: 'WARN', target: 'skiff', fields: { message: 'peer `%d\n\u001b[2J`', peer: '\u009b' } }, 7);
-  const lines = String(output.read()).trimEnd().split('\n');
+  const lines = (await text(output.end())).trimEnd().split('\n');
   assert.strictEqual(lines.length, 2);
   assert.match(lines[0], /"dropped":7/);
   assert.match(lines[1], /^skiff: peer `%d\P{Cc}+$/u);
