@@ -178,7 +178,10 @@ for (const [mode, create] of modes) {
 test('an in-memory node asks the addon for the log time once per batch', async (t) => {
   const node = await ready(t, { ...FAST, ...counter() });
   const { mock } = t.mock.method(node.engine.core, 'timeAt');
-  await Promise.all(Array.from({ length: 100 }, () => node.command(1)));
+  // Commands form batches only once they have held a turn of the event loop for 5 ms.
+  const first = node.command(1);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+  await Promise.all([first, ...Array.from({ length: 99 }, () => node.command(1))]);
   assert(mock.callCount() < 100, String(mock.callCount()));
 });
 
