@@ -174,8 +174,10 @@ impl<'w> Cluster<'w> {
             cx.reached.leaders_replaced += u64::from(!changed.same_term);
             cx.reached.quorum_step_downs += u64::from(changed.same_term);
         }
-        // A follower holds no lease, and can invalidate another node's only by a new commit.
-        if self.has_leases && (raft.is_leader() || changed.newly_committed > 0) {
+        // A follower holds no lease, and can invalidate another node's only by a new commit. The
+        // last commit of a leader that shuts down was counted before the leader stepped down.
+        let has_led = raft.is_leader() || changed.stepped_down;
+        if self.has_leases && (has_led || changed.newly_committed > 0) {
             self.check_leases()?;
         }
         self.nodes[number].record_applied();
