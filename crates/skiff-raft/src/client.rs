@@ -12,6 +12,7 @@ mod hedging;
 mod instances;
 mod link;
 mod moves;
+mod newest;
 mod pool;
 mod retry;
 

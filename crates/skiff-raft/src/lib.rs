@@ -127,6 +127,8 @@ pub use bytes::Bytes;
 pub use client::DrainedTargets;
 pub use client::{Client, MoveError, MoveProgress};
 pub use condition::{Condition, Impact};
+#[doc(hidden)]
+pub use driver::network::HeldRequest;
 pub use error::{HostError, NodeError, ReadinessError, StartError};
 pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder, Supervisor};
@@ -151,7 +153,8 @@ pub use skiff_replica::{
 };
 #[doc(hidden)]
 pub use skiff_replica::{
-    Environment, Lineage, RESTART_REJECTIONS, StartError as ReplicaStartError, Step, check_machine,
+    Environment, Lineage, RESTART_REJECTIONS, Refused, StartError as ReplicaStartError, Step,
+    check_machine,
 };
 // The compiler ignores `deprecated` on a re-export, so the former names are only left out of the
 // documentation. The glossary gives their successors.

@@ -392,6 +392,10 @@ impl Cluster {
         link.refused().map_or(Ok(link), Err)
     }
 
+    pub(super) fn open_links(&self) -> Vec<Arc<Link>> {
+        lock(&self.links).values().cloned().collect()
+    }
+
     /// The link to this address, opened on first use.
     fn open(&self, address: &str) -> Result<Arc<Link>, Refused> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);

@@ -243,6 +243,11 @@ impl Link {
         *advertised != self.state.address && !self.redials.has_just_reached(advertised)
     }
 
+    /// The state machine version in the node's latest hello.
+    pub(super) fn machine_version(&self) -> u32 {
+        self.state.version.load(Ordering::Relaxed)
+    }
+
     /// Whether the node is connected and accepts requests.
     pub(super) fn is_up(&self) -> bool {
         matches!(*self.state.node.borrow(), Node::Up(_))
@@ -309,7 +314,7 @@ impl Link {
     /// might silently ignore the fields that it does not know.
     pub(super) async fn submit(&self, ask: Ask, required: u32, deadline: Instant) -> Attempt {
         let address = &self.state.address;
-        let version = self.state.version.load(Ordering::Relaxed);
+        let version = self.machine_version();
         if version < required {
             let reason = format!(
                 "the command requires state machine version {required}, but the node at {address} \

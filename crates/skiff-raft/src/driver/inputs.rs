@@ -44,6 +44,9 @@ impl Driver {
                 self.receive(link, envelope);
             }
             Message::FromClient(message) => self.receive(message.link, message.envelope),
+            Message::Screened(request, answer) => {
+                self.network.answer(request.link, answer, self.now, &self.replica);
+            }
             Message::ClientTooFast(link) => self.network.cut_off(link, &self.replica),
             // A stopped replica would ignore the failure of the disk job that is still running.
             Message::Input(stop @ (Input::Stop | Input::Leave)) if self.storage.is_busy() => {

@@ -20,7 +20,7 @@ use skiff_replica::{
     Outcome, ReadError, Refused,
     core::Entry,
     storage::StoreError,
-    transport::{Connection, Consistency, SessionAsk, Signal},
+    transport::{Answer, Connection, Consistency, SessionAsk, Signal},
 };
 use tokio::sync::oneshot;
 
@@ -137,6 +137,8 @@ pub(crate) enum Message {
     Input(Input),
     Accepted(Arc<dyn Connection>),
     FromClient(Box<ClientMessage>),
+    /// A screen's answer to a client's request, which counts against the intake until then.
+    Screened(Box<ClientMessage>, Box<Answer>),
     /// The further messages of this connection are dropped, because too many wait here.
     ClientTooFast(LinkId),
     Notice(Notice),

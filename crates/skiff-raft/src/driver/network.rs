@@ -23,6 +23,7 @@ mod backlog;
 mod client_queues;
 mod forwarding;
 mod intake;
+mod screen;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -34,12 +35,16 @@ use skiff_replica::{
 };
 use tracing::{Span, debug, warn};
 
-pub(crate) use self::intake::{ClientMessage, Intake};
+pub use self::screen::HeldRequest;
 use self::{
     backlog::{Backlog, Lane, size_of},
     client_queues::{ClientQueues, Decision},
     forwarding::Forwarding,
     intake::LinkIntake,
+};
+pub(crate) use self::{
+    intake::{ClientMessage, Intake},
+    screen::Screen,
 };
 use super::mailbox::Mailbox;
 use crate::telemetry::{NodeMetrics, RequestCounters, node_span};
@@ -86,6 +91,7 @@ pub(crate) struct Network {
     forwarding: Forwarding,
     clients: ClientQueues,
     intake: Intake,
+    screen: Option<Screen>,
     mailbox: Mailbox,
     requests: RequestCounters,
     queue_full: Counter,
@@ -97,6 +103,7 @@ impl Network {
         transport: Arc<dyn Transport>,
         client_budget: usize,
         intake: Intake,
+        screen: Option<Screen>,
         mailbox: Mailbox,
         metrics: &NodeMetrics,
     ) -> Self {
@@ -108,6 +115,7 @@ impl Network {
             forwarding: Forwarding::default(),
             clients: ClientQueues::new(client_budget),
             intake,
+            screen,
             mailbox,
             requests: metrics.remote.clone(),
             queue_full: metrics.queue_full.clone(),
@@ -144,9 +152,12 @@ impl Network {
     fn listen(&mut self, link: LinkId, connection: Arc<dyn Connection>) {
         let mailbox = self.mailbox.clone();
         let intake = LinkIntake::new(link, self.intake.clone());
+        let screen = self.screen.clone();
         let inbox = Inbox::new(move |signal| {
-            if let Some(message) = intake.admit(signal) {
-                mailbox.put(message);
+            let Some(message) = intake.admit(signal) else { return };
+            match &screen {
+                Some(screen) => screen::deliver(message, screen, &mailbox),
+                None => mailbox.put(message),
             }
         });
         self.links.insert(link, Arc::clone(&connection));
@@ -278,14 +289,28 @@ impl Network {
                 Some(Input::Signal { link, signal: Signal::Received(envelope) })
             }
             Decision::Refuse { id, reason } => {
-                let (from, boot) = node.sender();
-                let to = NodeId::default();
-                let body = Body::Answer(Box::new(Answer { id, result: Err(reason.into()) }));
-                self.requests.refused(Outcome::NotApplied);
-                self.enqueue(link, Envelope { group: 0, from, to, boot, body }, now, node);
+                self.answer(link, Box::new(Answer { id, result: Err(reason.into()) }), now, node);
                 None
             }
         }
+    }
+
+    /// Answers a client's request that the replica has not received.
+    pub(super) fn answer(
+        &mut self,
+        link: LinkId,
+        answer: Box<Answer>,
+        now: Instant,
+        node: &impl LocalNode,
+    ) {
+        match answer.result {
+            Ok(_) => self.requests.done.increment(1),
+            Err(_) => self.requests.refused(Outcome::NotApplied),
+        }
+        let (from, boot) = node.sender();
+        let to = NodeId::default();
+        let body = Body::Answer(answer);
+        self.enqueue(link, Envelope { group: 0, from, to, boot, body }, now, node);
     }
 
     /// Sends the forwarded requests that fit their window, and if a retry is due, the backlog.
@@ -439,6 +464,7 @@ mod tests {
             transport,
             1 << 20,
             Intake::default(),
+            None,
             Mailbox::new(1).0,
             &NodeMetrics::new("a"),
         );

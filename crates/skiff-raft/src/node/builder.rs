@@ -17,7 +17,10 @@ use skiff_replica::{
 
 use super::{Node, events::Events};
 use crate::{
-    driver::machine::{Hooks, MachineSource},
+    driver::{
+        machine::{Hooks, MachineSource},
+        network::HeldRequest,
+    },
     error::StartError,
     host::hosting::Group,
     options::{Options, OptionsError},
@@ -96,6 +99,14 @@ impl<M: Snapshots> Builder<M> {
     pub const fn machine_version(mut self, version: u32, flags: u32) -> Self {
         self.machine.machine_type.version = version;
         self.machine.machine_type.version_flags = flags;
+        self
+    }
+
+    /// Hands each request of a client to `screen`, which must not block, and which admits or answers
+    /// the request now or later. Call it after the state machine is set. Internal.
+    #[doc(hidden)]
+    pub fn screen_requests(mut self, screen: impl Fn(HeldRequest) + Send + Sync + 'static) -> Self {
+        self.hooks.screen = Some(Arc::new(screen));
         self
     }
 

@@ -84,6 +84,7 @@ impl Parts {
             transport,
             options.max_client_queue_bytes,
             intake,
+            hooks.screen.clone(),
             mailbox.clone(),
             &metrics,
         );

@@ -19,6 +19,7 @@ use tokio::sync::RwLock;
 
 use crate::driver::{
     callers::{BatchWaiter, Caller},
+    network::Screen,
     wakeups::Wakeups,
 };
 
@@ -42,6 +43,7 @@ pub(crate) type OffloadFn = Box<dyn Fn(&Bytes) -> bool + Send + Sync>;
 pub(crate) struct Hooks {
     pub(crate) query: Option<QueryFn>,
     pub(crate) offload: Option<OffloadFn>,
+    pub(crate) screen: Option<Screen>,
 }
 
 /// The job that [`Snapshots::scrub`] returns.
