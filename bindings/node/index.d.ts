@@ -143,7 +143,7 @@ declare namespace Node {
     version?: number | null | undefined;
     /**
      * The lowest `version` that applies a command correctly. The command fails with `EUPGRADE` until
-     * every member has that version. Needs `version`. Give each `Client` the same function.
+     * every member has that version. Needs `version`. The node also calls it for the commands of clients.
      */
     requiredVersion?: ((command: NoInferred<Command>) => number) | null | undefined;
     /**
@@ -703,7 +703,7 @@ declare namespace Node {
     tls?: string | URL | TlsCredentials | false | null | undefined;
     /** The encoding of commands and queries. Default: `json`. */
     encoding?: 'json' | 'v8' | null | undefined;
-    /** The members' function of this name. Without it, no command of this client waits for an upgrade. */
+    /** The members' function of this name. Without it, the client asks the newest members during a deployment. */
     requiredVersion?: ((command: any) => number) | null | undefined;
     /** If set, a command that requires a later version fails with `EUPGRADE`. */
     version?: number | null | undefined;

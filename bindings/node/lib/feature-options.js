@@ -199,6 +199,7 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   hasApply: Boolean(apply),
   isDurable: Boolean(features.lastAppliedCommitIndex),
   version: features.version ?? 0,
+  hasRequiredVersion: Boolean(features.requiredVersion),
   stopOnDivergence: Boolean(features.stopOnDivergence),
   keeps: Boolean(snapshot || features.snapshotParts || (features.locks && !apply)),
   writesParts: Boolean(features.snapshotParts),

@@ -188,6 +188,23 @@ class NativeMachine {
     return 'null';
   }
 
+  /**
+   * Gives the version that each command of a client requires, or the reason to refuse that command.
+   * @param {{ commands: unknown[] }} job
+   */
+  async screen({ commands }) {
+    const verdicts = commands.map((encoded) => {
+      try {
+        const command = decode(encoded);
+        return hasLockMarker(command) ? 0 : this.#host.machine.encoder.versionOf(command);
+      } catch (/** @type {any} */ error) {
+        // A lone surrogate would make the addon reject the verdicts of the other commands too.
+        return Buffer.from(`on the member that received the command, ${error?.message}`).toString();
+      }
+    });
+    return JSON.stringify(verdicts);
+  }
+
   async timer() {
     return JSON.stringify(this.#closed ? null : this.#host.machine.timer());
   }
@@ -271,7 +288,8 @@ class NativeMachine {
   }
 
   /**
-   * Reveals a sender without `requiredVersion` at its first new command, also outside a deployment.
+   * Reveals a new command that has reached the log without its version, because its sender knew no
+   * new program.
    * @param {unknown} command
    * @param {number} declared
    * @param {number} index

@@ -260,6 +260,11 @@ class Native {
     this.answer(this.machine.query(job, (text) => this.core.answer(text, job.ticket)));
   }
 
+  /** @param {{ commands: unknown[], ticket: number }} job */
+  screen(job) {
+    this.answer(this.machine.screen(job), job.ticket);
+  }
+
   timer() {
     this.answer(this.machine.timer());
   }

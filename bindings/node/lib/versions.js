@@ -3,7 +3,8 @@
 // The options `version` and `requiredVersion`.
 //
 // The sender of a command asks `requiredVersion`, and puts the answer into a header before the
-// command's JSON. The addon enforces the header and removes it again; see `native/versions.rs`.
+// command's JSON. A member asks its own function about the commands of clients too; see
+// `native/screen.rs`. The addon enforces the header and removes it again; see `native/versions.rs`.
 
 const { inspect } = require('node:util');
 
@@ -47,12 +48,21 @@ class CommandEncoder {
     const text = encodeCommand(command, encodingOf(this.#options));
     if (!this.#requiredVersion) return text;
     // The function must see what `apply` will see, which `toJSON` may have changed.
-    const required = this.#required(decode(JSON.parse(text)));
+    const required = this.versionOf(decode(JSON.parse(text)));
+    return required > 0 && this.#writesHeaders ? `$skiff.version ${required}\n${text}` : text;
+  }
+
+  /**
+   * The version that a command requires. Throws if this program cannot tell, or is older.
+   * @param {unknown} command
+   */
+  versionOf(command) {
+    const required = this.#required(command);
     if (required > this.#version) {
       const problem = `the command requires version ${required} of the program, but options.version is ${this.#version}`;
       throw failure(`${problem}: raise options.version, or correct options.requiredVersion`, 'EUPGRADE');
     }
-    return required > 0 && this.#writesHeaders ? `$skiff.version ${required}\n${text}` : text;
+    return required;
   }
 
   /**

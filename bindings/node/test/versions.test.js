@@ -1,10 +1,12 @@
 'use strict';
 
 const assert = require('node:assert');
+const { once } = require('node:events');
 const { test } = require('node:test');
+const { Worker } = require('node:worker_threads');
 
 const Node = require('..');
-const { deployment } = require('./support/deployment');
+const { IDS, deployment } = require('./support/deployment');
 const { backup, directory, eventually, machine, modes, ready, single, warningsOf } = require('./support/native');
 const { heard, start } = require('./support/nodes');
 
@@ -154,15 +156,132 @@ test('a timer waits for the last member, and locks work meanwhile', async (t) =>
   await eventually(async () => (await cluster.stateOf('c')).length === 1);
 });
 
-test('a client without requiredVersion causes one warning', async (t) => {
+test('a new command of an old member causes one warning', async (t) => {
   const warnings = warningsOf(t, 'EUPGRADE');
-  const node = await single(t, program(1));
-  const client = clientOf(t, node);
-  for (const command of ['old', null]) await client.command(command);
-  await node.command({ needs: 1 });
+  const { leader, learner } = await pair(t, list(), program(1));
+  const send = async (commands) => {
+    for (const command of commands) await leader.command(command);
+    await learner.read(() => {});
+  };
+  await send(['old', null]);
   assert.deepStrictEqual(warnings(), []);
-  await client.command({ needs: 1 });
-  await client.command({ needs: 1 });
+  await send([{ needs: 1 }, { needs: 1 }]);
   assert.strictEqual(warnings().length, 1);
-  assert.match(warnings()[0], /every Client .* options\.requiredVersion/);
+  assert.match(warnings()[0], /was sent for version 0 of the program, but requires a later one/);
+});
+
+for (const exactlyOnce of [false, true]) {
+  for (const leader of ['a', 'c']) {
+    const name = `${leader === 'a' ? 'a new' : 'an old'} leader${exactlyOnce ? ', in sessions' : ''}`;
+    test(`a client without requiredVersion waits for the last member: ${name}`, async (t) => {
+      const warnings = warningsOf(t, 'EUPGRADE');
+      const cluster = await deployment(t, list);
+      await cluster.restart('a', () => program(1));
+      await cluster.lead(leader);
+      const client = cluster.client({ exactlyOnce });
+      // The client has then seen the version of each member.
+      for (const id of IDS) await client.status(cluster.nodes[id].address);
+      await client.command('old');
+      await assert.rejects(client.command({ needs: 1 }), refused(/requires version 1 of the program, .* version 0: upgrade/));
+
+      for (const id of ['b', 'c']) await cluster.restart(id, () => program(1));
+      await cluster.allKnow(({ version }) => version === 1);
+      await cluster.client({ exactlyOnce }).command({ needs: 1 });
+      for (const id of IDS) assert.deepStrictEqual(await cluster.stateOf(id), ['old', { needs: 1 }]);
+      assert.deepStrictEqual([warnings(), cluster.reports], [[], []]);
+    });
+  }
+}
+
+test('a leader refuses a new command from a client that sees no old member', async (t) => {
+  const cluster = await deployment(t, list);
+  await cluster.restart('a', () => program(1));
+  await cluster.lead('a');
+  for (const options of [{}, { exactlyOnce: true }, { requiredVersion: () => 0 }]) {
+    const client = clientOf(t, cluster.nodes.a, options);
+    await assert.rejects(client.command({ needs: 1 }), refused(/requires version 1 .* member `[bc]`/));
+  }
+  assert.deepStrictEqual(await cluster.stateOf('c'), []);
+});
+
+test('the log has the version of a command whose client did not declare it', async (t) => {
+  const dataDir = directory();
+  await (await single(t, { dataDir, ...list() })).stop();
+  const node = await single(t, program(2, { dataDir, listen: '127.0.0.1:0' }));
+  await clientOf(t, node).command({ needs: 2 });
+  await node.stop();
+  const [{ message }] = await heard(start(t, { dataDir, ...list() }), 'error');
+  assert.match(message, /requires version 2 .* is 0/);
+});
+
+test("a member's bad answer for a client's command refuses only that command", async (t) => {
+  const picky = (command) => {
+    if (command === 'surrogate') throw new Error('\ud800');
+    return requiredVersion(command);
+  };
+  const node = await single(t, program(2, { requiredVersion: picky, locks: true, encoding: 'v8' }));
+  const client = clientOf(t, node, { encoding: 'v8' });
+  const good = [{ needs: 2, tags: new Set('a') }, '$skiff.inquiry\n1'];
+  const bad = [null, 'surrogate', { needs: '1' }, { needs: 3 }];
+  await Promise.all([
+    ...bad.map((command) => assert.rejects(client.command(command), refused(/^on the member .*options\.requiredVersion/))),
+    client.command(good[0]),
+  ]);
+  await client.command(good[1]);
+  await (await client.lock('report')).release();
+  assert.deepStrictEqual(node.options.snapshot(), good);
+});
+
+test('a member that still replays its log tells a client what a command requires', async (t) => {
+  const cluster = await deployment(t, list);
+  await cluster.lead('c');
+  await cluster.nodes.c.command('first');
+  await cluster.stateOf('a');
+  await cluster.nodes.a.stop();
+  let finish;
+  const replay = new Promise((resolve) => (finish = resolve));
+  try {
+    await heard(cluster.launch('a', () => program(1, { apply: () => replay })), 'loaded');
+    const client = cluster.client();
+    for (const id of IDS) await client.status(cluster.nodes[id].address);
+    await client.command('old');
+    await assert.rejects(client.command({ needs: 1 }), refused(/requires version 1/));
+  } finally {
+    finish();
+  }
+});
+
+test('a member above version 0 needs no requiredVersion for the commands of clients', async (t) => {
+  const { leader, learner } = await pair(t, list(), { ...list(), version: 1 });
+  const client = clientOf(t, leader, { peers: [leader.address, learner.address] });
+  await client.status(learner.address);
+  await client.command('old');
+  assert.deepStrictEqual(leader.options.snapshot(), ['old']);
+});
+
+test("a member's blocked event loop keeps no client from the leader", async (t) => {
+  const leader = await single(t, { id: 'a', ...program(1) });
+  const gate = new Int32Array(new SharedArrayBuffer(4));
+  const source = `
+    const { parentPort, workerData: { gate, peers, module } } = require('node:worker_threads');
+    const requiredVersion = () => (Atomics.wait(gate, 0, 0), 0);
+    const node = require(module)({ id: 'b', listen: '127.0.0.1:0', peers, learner: true, version: 1, requiredVersion, apply() {}, snapshot: () => [], restore() {} });
+    node.ready().then(() => parentPort.postMessage(node.address));
+    parentPort.once('message', () => node.stop());`;
+  const worker = new Worker(source, { eval: true, workerData: { gate, peers: [leader.address], module: require.resolve('..') } });
+  const [address] = await once(worker, 'message');
+  try {
+    // The second client meets a member whose job for the first one is overdue.
+    for (const command of ['first', 'second']) {
+      const client = clientOf(t, leader, { peers: [address, leader.address] });
+      await client.status(address);
+      await client.command(command);
+    }
+    assert.deepStrictEqual(leader.options.snapshot(), ['first', 'second']);
+  } finally {
+    Atomics.store(gate, 0, 1);
+    Atomics.notify(gate, 0);
+    worker.postMessage('stop');
+    await once(worker, 'exit');
+  }
 });

@@ -18,6 +18,7 @@ mod recovery;
 mod refusal;
 mod remedies;
 mod request;
+mod screen;
 mod spool;
 mod tls;
 mod values;
@@ -52,6 +53,7 @@ use self::{
     profile::{Durable, Emitting, Plain, Profile},
     remedies::Exposure,
     request::{Request, Requests, Submitted, serve},
+    screen::Screen,
     tls::Credentials,
     values::{from_json, settle},
     versions::V8_FLAG,
@@ -126,6 +128,8 @@ pub struct NativeOptions {
     pub is_durable: bool,
     /// The program's version.
     pub version: u32,
+    /// Whether `options.requiredVersion` is set.
+    pub has_required_version: bool,
     /// Whether the node stops if it has rejected other commands than a majority.
     pub stop_on_divergence: bool,
     /// Whether the state machine can take and restore snapshots.
@@ -226,8 +230,7 @@ impl Native {
         self.link.take()
     }
 
-    /// Delivers the result of the pending state machine job, or of the deferred query or the
-    /// snapshot in parts with this ticket.
+    /// Delivers the result of the pending state machine job, or of the job with this ticket.
     #[napi]
     pub fn answer(&self, text: String, ticket: Option<u32>) {
         self.link.answer(ticket, text);
@@ -307,14 +310,18 @@ fn start<P: Profile>(
         may_be_public: is_insecure || tls.is_some(),
         is_advertised: options.advertise.is_some(),
     };
+    let (screen, entrance) = Screen::new(&options, link);
     let mut builder = builder::<P>(options, link);
+    if let Some(entrance) = entrance {
+        builder = builder.screen_requests(move |request| entrance.receive(request));
+    }
     if let Some(tls) = tls {
         builder = builder.tls(tls);
     }
     let idle = builder
         .build()
         .map_err(|error| Error::from_reason(remedies::options(&error, is_insecure)))?;
-    let node = Box::pin(run(idle, exposure, Arc::clone(link), requests));
+    let node = Box::pin(run(idle, screen, exposure, Arc::clone(link), requests));
     if observation.is_empty() {
         runtime()?.spawn(node);
         return Ok(());
@@ -423,6 +430,7 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
 /// Runs a node and forwards its events to JavaScript.
 async fn run<P: Profile>(
     idle: Idle<Machine<P>>,
+    screen: Screen,
     exposure: Exposure,
     link: Arc<Link>,
     requests: Requests,
@@ -446,6 +454,7 @@ async fn run<P: Profile>(
         mirror.update(&link, &status);
     }
     link.put(Job::Started { id, cluster, address: node.address() });
+    let screening = tokio::spawn(screen.run());
     let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), requests));
     loop {
         let event = tokio::select! {
@@ -476,6 +485,7 @@ async fn run<P: Profile>(
         let message = link.incompatibility().unwrap_or_else(|| remedies::stop(&error));
         link.put(failed("ESTOPPED", message, &error));
     }
+    screening.abort();
     ending.abort();
     // A promise that never settles must not keep the state machine's threads.
     link.abandon();

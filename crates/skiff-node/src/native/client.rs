@@ -1,12 +1,16 @@
 //! A client of a cluster, for a program that is not a member.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use serde::Deserialize;
-use skiff::{Client, MemberChange, Options};
+use skiff::{Client, CommandError, MemberChange, Options, Refused};
 use tokio::task::JoinSet;
 
 use super::{
@@ -17,6 +21,7 @@ use super::{
     remedies, runtime, span,
     tls::Credentials,
     values::{self, Position, ReadConsistency, done, from_json, settle, to_json},
+    versions::{Command, INQUIRY, V8_FLAG},
 };
 
 /// The profile makes no difference to a client.
@@ -38,6 +43,8 @@ pub struct ClientOptions {
 #[serde(tag = "do", rename_all = "camelCase")]
 enum Call {
     Command { command: String },
+    // A command of a client without `requiredVersion`.
+    UndeclaredCommand { command: String },
     Query { query: String, consistency: ReadConsistency, address: Option<String> },
     Status { address: String },
     Outcome { position: Position },
@@ -99,10 +106,11 @@ impl NativeClient {
     #[napi]
     pub fn call(&mut self, token: u32, call: String, timeout: f64) -> Result<()> {
         let client = self.client.clone().ok_or_else(|| Error::from_reason("the client is closed"));
-        let client = client?.with_timeout(span(timeout));
+        let timeout = span(timeout);
+        let client = client?.with_timeout(timeout);
         let link = Arc::clone(&self.link);
         while self.calls.try_join_next().is_some() {}
-        let running = async move { settle(&link, token, execute(&client, &call).await) };
+        let running = async move { settle(&link, token, execute(&client, &call, timeout).await) };
         self.calls.spawn_on(running, runtime()?.handle());
         Ok(())
     }
@@ -138,9 +146,31 @@ impl Drop for NativeClient {
     }
 }
 
-async fn execute(client: &JsonClient, call: &str) -> std::result::Result<Bytes, Refusal> {
+/// Adds the version that the newest members require for a command; see [`screen`](super::screen).
+async fn declare(client: &JsonClient, command: Bytes) -> std::result::Result<Bytes, Refused> {
+    let inquiry = [INQUIRY, &command].concat().into();
+    let answer = match client.query_newest(inquiry, V8_FLAG).await {
+        // The members run a Rust program, which has no screen.
+        Err(Refused::Unsupported { .. } | Refused::Undecodable { .. }) => None,
+        answer => answer?,
+    };
+    let version = answer.and_then(|answer| serde_json::from_slice(&answer).ok());
+    Ok(Command::requiring(version.unwrap_or(0), command))
+}
+
+async fn execute(
+    client: &JsonClient,
+    call: &str,
+    timeout: Duration,
+) -> std::result::Result<Bytes, Refusal> {
     match from_json(call)? {
         Call::Command { command } => Ok(client.command(Json(command.into())).await?.0),
+        Call::UndeclaredCommand { command } => {
+            let began = Instant::now();
+            let command = declare(client, command.into()).await.map_err(CommandError::from)?;
+            let client = client.clone().with_timeout(timeout.saturating_sub(began.elapsed()));
+            Ok(client.command(Json(command)).await?.0)
+        }
         Call::Query { query, consistency, address } => {
             let query = Json(query.into());
             Ok(client.query_at(address.as_deref(), consistency.into(), query).await?.0)

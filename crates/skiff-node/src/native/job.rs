@@ -148,6 +148,12 @@ pub(crate) enum Job {
         query: Box<RawValue>,
         ticket: u32,
     },
+    /// Answer under `ticket` with the version that each command of a client requires, or with the
+    /// reason to refuse that command.
+    Screen {
+        commands: Vec<Box<RawValue>>,
+        ticket: u32,
+    },
     /// Return the state machine's timer as `[time, command]`, or `null`.
     Timer,
     /// The node leads with this fencing token and its state machine is current, or that has ended.

@@ -32,9 +32,10 @@ struct State {
     jobs: VecDeque<Job>,
     /// `None` once JavaScript wants to hear nothing more.
     wake: Option<Wake>,
-    /// The recipients of answers: `None` is the state machine, and a ticket a deferred query or
-    /// a snapshot in parts.
+    /// The recipients of answers: `None` is the state machine, and a ticket a deferred query, a
+    /// snapshot in parts or the screen.
     answers: HashMap<Option<u32>, mpsc::Sender<String>>,
+    last_ticket: u32,
     /// Whether answers are no longer awaited.
     is_abandoned: bool,
     /// Whether JavaScript has looked for jobs since the last probe.
@@ -68,6 +69,7 @@ impl Link {
             jobs: VecDeque::new(),
             wake: Some(wake),
             answers: HashMap::new(),
+            last_ticket: 0,
             is_abandoned: false,
             has_turned: true,
             log_lines: 0,
@@ -130,6 +132,12 @@ impl Link {
         let answer = self.expect(None);
         self.put(job);
         answer.wait()
+    }
+
+    pub(crate) fn next_ticket(&self) -> u32 {
+        let mut state = self.state();
+        state.last_ticket = state.last_ticket.wrapping_add(1);
+        state.last_ticket
     }
 
     pub(crate) fn expect(&self, ticket: Option<u32>) -> Awaited {

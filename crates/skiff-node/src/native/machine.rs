@@ -5,10 +5,7 @@ use std::{
     marker::PhantomData,
     panic::resume_unwind,
     path::{self, PathBuf},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -33,7 +30,7 @@ use super::{
 };
 
 /// The bytes of commands per job. Parsing them blocks the event loop.
-const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const PIECE_BYTES: usize = 256 << 10;
 /// A batch ends after this time, as a Rust state machine's does. JavaScript ends a job after the same.
 const BATCH_TIME: Duration = Duration::from_millis(50);
 
@@ -101,7 +98,6 @@ pub(crate) struct Machine<P: Profile> {
     /// The most commands per job. It follows what JavaScript completes, because the rest of a job is
     /// sent again.
     piece_commands: usize,
-    tickets: AtomicU32,
     /// The answer that `defer_query` got at once, for the call of `query` that follows it.
     answer: Mutex<Json>,
     profile: PhantomData<P>,
@@ -129,7 +125,6 @@ impl<P: Profile> Machine<P> {
             is_timer_stale: true,
             timer: None,
             piece_commands: usize::MAX,
-            tickets: AtomicU32::new(0),
             answer: Mutex::default(),
             profile: PhantomData,
         }
@@ -336,7 +331,7 @@ impl<P: Profile> Queries for Machine<P> {
 
     /// Only the result of `options.query` shows whether it defers its answer.
     fn defer_query(&self, query: &Json) -> Option<DeferredAnswer<Json>> {
-        let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
+        let ticket = self.link.next_ticket();
         let deferred = self.link.expect(Some(ticket));
         let query = raw(&query.0).map_err(MachineError::new);
         let text = query.and_then(|query| self.link.ask(Job::Query { query, ticket }));
@@ -376,7 +371,7 @@ impl<P: Profile> Snapshots for Machine<P> {
             ));
         }
         if self.writes_parts {
-            let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
+            let ticket = self.link.next_ticket();
             return parts::snapshot(&self.link, ticket, self.data_dir.as_deref());
         }
         let text = if self.keeps { self.link.ask(Job::Snapshot)? } else { String::new() };

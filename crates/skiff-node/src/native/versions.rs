@@ -5,8 +5,9 @@
 //! is twice the program's version, plus a flag for `v8`. Releases without the option `version`
 //! report 0 or 1, which is version 0. `lib/versions.js` splits the number again for display.
 //!
-//! The leader cannot ask JavaScript what a command requires, because its heartbeats would wait for
-//! the event loop. So the sender asks, and puts a version above 0 into a *header*:
+//! The replica cannot ask JavaScript what a command requires, because its heartbeats would wait for
+//! the event loop. So the sender asks beforehand, as does the [screen](super::screen) of a member
+//! that receives the command from a client. They put a version above 0 into a *header*:
 //!
 //! ```text
 //! $skiff.version 2
@@ -17,12 +18,16 @@
 //! stop. The header is not JSON, so no plain command starts with it, and an earlier release stops
 //! at it too.
 
+use bytes::Bytes;
 use serde_json::value::RawValue;
 
 /// The bit of a state machine version that stands for the `v8` encoding.
 pub(crate) const V8_FLAG: u32 = 1;
 
 const HEADER: &[u8] = b"$skiff.version ";
+
+/// The start of a query that asks which version the command after it requires. No JSON starts so.
+pub(crate) const INQUIRY: &[u8] = b"$skiff.inquiry\n";
 
 /// The start of a value in the `v8` encoding; see `lib/encoding.js`.
 const V8_PREFIX: &[u8] = br#"{"$skiff.v8":"#;
@@ -62,6 +67,15 @@ impl<'a> Command<'a> {
         let version = std::str::from_utf8(lines.next()?).ok()?.parse().ok()?;
         // Version 0 passes every check, so its header could reach a release that stops at it.
         (version > 0).then_some(Self { version, json: lines.next()? })
+    }
+
+    /// The command in `bytes`, with a header for at least this version.
+    pub(crate) fn requiring(version: u32, bytes: Bytes) -> Bytes {
+        let command = Command::of(&bytes);
+        if version <= command.version {
+            return bytes;
+        }
+        [HEADER, format!("{version}\n").as_bytes(), command.json].concat().into()
     }
 
     pub(crate) fn required(&self) -> Version {
