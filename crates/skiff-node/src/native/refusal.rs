@@ -42,6 +42,16 @@ impl Refusal {
         Self::new(&format!("invalid argument: {error}"), "EINVAL", None).with(Outcome::NotApplied)
     }
 
+    /// Replaces the message of a stopped node, if the addon knows a better one.
+    pub(crate) fn with_stop_reason(mut self, reason: Option<String>) -> Self {
+        if let Some(reason) = reason
+            && self.0.code == "ESTOPPED"
+        {
+            self.0.message = reason;
+        }
+        self
+    }
+
     fn with(mut self, outcome: Outcome) -> Self {
         self.0.outcome = Some(match outcome {
             Outcome::NotApplied => "not applied",

@@ -97,7 +97,7 @@ pub(crate) fn settle(link: &Link, token: u32, result: Result<Bytes, Refusal>) {
     let (result, error) = match result {
         Ok(text) if text.is_empty() => (None, None),
         Ok(text) => (raw(&text).ok(), None),
-        Err(error) => (None, Some(error)),
+        Err(error) => (None, Some(error.with_stop_reason(link.incompatibility()))),
     };
     link.put(Job::Settle { token: token.into(), result, error });
 }
