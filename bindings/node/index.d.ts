@@ -143,9 +143,10 @@ declare namespace Node {
     version?: number | null | undefined;
     /**
      * The lowest `version` that applies a command correctly. The command fails with `EUPGRADE` until
-     * every member has that version. Needs `version`. The node also calls it for the commands of clients.
+     * every member has that version. Return `undefined` to refuse a command that this program does
+     * not know. Needs `version`. The node also calls it for the commands of clients.
      */
-    requiredVersion?: ((command: NoInferred<Command>) => number) | null | undefined;
+    requiredVersion?: ((command: NoInferred<Command>) => number | undefined) | null | undefined;
     /**
      * Stops the node if `apply` has thrown for other commands than on a majority. By default, the
      * members only report that, in the event `diverged`. Needs `listen` or `dataDir`.
@@ -703,8 +704,8 @@ declare namespace Node {
     tls?: string | URL | TlsCredentials | false | null | undefined;
     /** The encoding of commands and queries. Default: `json`. */
     encoding?: 'json' | 'v8' | null | undefined;
-    /** The members' function of this name. Without it, the client asks the newest members during a deployment. */
-    requiredVersion?: ((command: any) => number) | null | undefined;
+    /** The members' function of this name. During a deployment, the client also asks the newest members. */
+    requiredVersion?: ((command: any) => number | undefined) | null | undefined;
     /** If set, a command that requires a later version fails with `EUPGRADE`. */
     version?: number | null | undefined;
     /** Retries commands until their timeout, in sessions that apply each at most once. */

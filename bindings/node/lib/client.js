@@ -175,7 +175,7 @@ class Client {
    */
   #command(command, options) {
     try {
-      const request = { do: this.#options.requiredVersion ? 'command' : 'undeclaredCommand', command: this.#encoder.encode(command) };
+      const request = { do: 'command', command: this.#encoder.encode(command) };
       return this.#call(request, { ...check.limits(options), outcome: 'unknown' });
     } catch (error) {
       throw judged(error, 'not applied');

@@ -195,8 +195,7 @@ class NativeMachine {
   async screen({ commands }) {
     const verdicts = commands.map((encoded) => {
       try {
-        const command = decode(encoded);
-        return hasLockMarker(command) ? 0 : this.#host.machine.encoder.versionOf(command);
+        return this.#host.machine.encoder.versionOf(decode(encoded));
       } catch (/** @type {any} */ error) {
         // A lone surrogate would make the addon reject the verdicts of the other commands too.
         return Buffer.from(`on the member that received the command, ${error?.message}`).toString();
@@ -298,7 +297,7 @@ class NativeMachine {
     if (this.#hasWarnedOfSender || hasLockMarker(command) || !this.#host.machine.encoder.isUndeclared(command, declared)) return;
     this.#hasWarnedOfSender = true;
     const problem = `the command at index ${index} was sent for version ${declared} of the program, but requires a later one`;
-    this.#host.warn(`${problem}: give every Client and node that sends it the same options.requiredVersion`, 'EUPGRADE');
+    this.#host.warn(`${problem}: give every Client and node that sends it the new program's options.requiredVersion`, 'EUPGRADE');
   }
 
   /**

@@ -100,7 +100,7 @@ class CommandEncoder {
  * @param {ErrorOptions} [options]
  */
 const badFunction = (problem, options) => {
-  const remedy = `return ${VERSION_RANGE} for every command, and 0 if all versions apply it`;
+  const remedy = `if the command is new, upgrade every member first; if this program applies it, return ${VERSION_RANGE}`;
   return Object.assign(new TypeError(`options.requiredVersion ${problem}: ${remedy}`, options), { code: 'EOPTIONS' });
 };
 

@@ -140,6 +140,21 @@ test('an older program stops at a newer command in its log, and loses nothing', 
   assert.deepStrictEqual(await again.read(again.options.snapshot), ['before', { needs: 2 }, 'after']);
 });
 
+test('a request to an older program that has stopped does not advise dropping the newer command', async (t) => {
+  const dataDir = directory();
+  await (await single(t, { dataDir, ...list() })).stop();
+  const node = await single(t, program(2, { dataDir }));
+  await node.command({ needs: 2 });
+  await node.stop();
+
+  // The addon's answer races with its report of the failure, after which the package answers.
+  for (let attempt = 0; attempt < 10; attempt++) {
+    const old = start(t, { dataDir, ...list() }).on('error', () => {});
+    await assert.rejects(old.replayed(), { code: 'ESTOPPED', message: /start the newer program on this node$/ });
+    await old.stop();
+  }
+});
+
 test('a timer waits for the last member, and locks work meanwhile', async (t) => {
   const timed = () => {
     const options = program(1, { locks: true, priority: 1 });
@@ -182,7 +197,11 @@ for (const exactlyOnce of [false, true]) {
       // The client has then seen the version of each member.
       for (const id of IDS) await client.status(cluster.nodes[id].address);
       await client.command('old');
-      await assert.rejects(client.command({ needs: 1 }), refused(/requires version 1 of the program, .* version 0: upgrade/));
+      const outdated = cluster.client({ exactlyOnce, requiredVersion: () => 0 });
+      for (const id of IDS) await outdated.status(cluster.nodes[id].address);
+      for (const sender of [client, outdated]) {
+        await assert.rejects(sender.command({ needs: 1 }), refused(/requires version 1 of the program, .* version 0: upgrade/));
+      }
 
       for (const id of ['b', 'c']) await cluster.restart(id, () => program(1));
       await cluster.allKnow(({ version }) => version === 1);
@@ -202,6 +221,18 @@ test('a leader refuses a new command from a client that sees no old member', asy
     await assert.rejects(client.command({ needs: 1 }), refused(/requires version 1 .* member `[bc]`/));
   }
   assert.deepStrictEqual(await cluster.stateOf('c'), []);
+});
+
+test('old members refuse a command that their function does not know, while no new member runs', async (t) => {
+  const cluster = await deployment(t, () => program(0, { requiredVersion: (command) => (command === 'old' ? 0 : undefined) }));
+  for (const node of Object.values(cluster.nodes)) {
+    await assert.rejects(node.command('new'), { code: 'EOPTIONS', outcome: 'not applied' });
+    for (const exactlyOnce of [false, true]) {
+      await assert.rejects(clientOf(t, node, { exactlyOnce }).command('new'), refused(/if the command is new, upgrade every member first/));
+    }
+  }
+  await cluster.client().command('old');
+  assert.deepStrictEqual(await cluster.stateOf('c'), ['old']);
 });
 
 test('the log has the version of a command whose client did not declare it', async (t) => {
@@ -259,29 +290,43 @@ test('a member above version 0 needs no requiredVersion for the commands of clie
   assert.deepStrictEqual(leader.options.snapshot(), ['old']);
 });
 
-test("a member's blocked event loop keeps no client from the leader", async (t) => {
-  const leader = await single(t, { id: 'a', ...program(1) });
+// A learner of version 1 on a thread of its own, which the first command of a client blocks.
+const withBlockedLearner = async (leader, body) => {
   const gate = new Int32Array(new SharedArrayBuffer(4));
   const source = `
     const { parentPort, workerData: { gate, peers, module } } = require('node:worker_threads');
     const requiredVersion = () => (Atomics.wait(gate, 0, 0), 0);
-    const node = require(module)({ id: 'b', listen: '127.0.0.1:0', peers, learner: true, version: 1, requiredVersion, apply() {}, snapshot: () => [], restore() {} });
+    const machine = { apply() {}, snapshot: () => [], restore() {} };
+    const node = require(module)({ id: 'b', listen: '127.0.0.1:0', peers, learner: true, version: 1, requiredVersion, ...machine });
     node.ready().then(() => parentPort.postMessage(node.address));
     parentPort.once('message', () => node.stop());`;
   const worker = new Worker(source, { eval: true, workerData: { gate, peers: [leader.address], module: require.resolve('..') } });
   const [address] = await once(worker, 'message');
   try {
-    // The second client meets a member whose job for the first one is overdue.
-    for (const command of ['first', 'second']) {
-      const client = clientOf(t, leader, { peers: [address, leader.address] });
-      await client.status(address);
-      await client.command(command);
-    }
-    assert.deepStrictEqual(leader.options.snapshot(), ['first', 'second']);
+    await body(address);
   } finally {
     Atomics.store(gate, 0, 1);
     Atomics.notify(gate, 0);
     worker.postMessage('stop');
     await once(worker, 'exit');
   }
+};
+
+test("a member's blocked event loop keeps no client from the leader", async (t) => {
+  const leader = await single(t, { id: 'a', ...program(1) });
+  await withBlockedLearner(leader, async (address) => {
+    // The second client meets a member whose job for the first one is overdue.
+    for (const command of ['first', 'second']) await clientOf(t, { address }).command(command);
+    assert.deepStrictEqual(leader.options.snapshot(), ['first', 'second']);
+  });
+});
+
+test('the only new member stops no old command while its event loop is blocked', async (t) => {
+  const leader = await single(t, { id: 'a', ...list() });
+  await withBlockedLearner(leader, async (address) => {
+    const client = clientOf(t, leader, { peers: [leader.address, address] });
+    await client.status(address);
+    await client.command('old', { timeout: 10_000 });
+    assert.deepStrictEqual(leader.options.snapshot(), ['old']);
+  });
 });

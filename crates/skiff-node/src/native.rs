@@ -454,7 +454,9 @@ async fn run<P: Profile>(
         mirror.update(&link, &status);
     }
     link.put(Job::Started { id, cluster, address: node.address() });
-    let screening = tokio::spawn(screen.run());
+    let screened = node.clone();
+    let other_leader = move || screened.leader().filter(|leader| leader.name != screened.id());
+    let screening = tokio::spawn(screen.run(other_leader));
     let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), requests));
     loop {
         let event = tokio::select! {

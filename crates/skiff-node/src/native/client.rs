@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::{
     link::{Link, Wake},
-    machine::{Json, Machine},
+    machine::{Json, LOCK_PREFIX, Machine},
     profile::Plain,
     refusal::Refusal,
     remedies, runtime, span,
@@ -43,8 +43,6 @@ pub struct ClientOptions {
 #[serde(tag = "do", rename_all = "camelCase")]
 enum Call {
     Command { command: String },
-    // A command of a client without `requiredVersion`.
-    UndeclaredCommand { command: String },
     Query { query: String, consistency: ReadConsistency, address: Option<String> },
     Status { address: String },
     Outcome { position: Position },
@@ -147,11 +145,20 @@ impl Drop for NativeClient {
 }
 
 /// Adds the version that the newest members require for a command; see [`screen`](super::screen).
-async fn declare(client: &JsonClient, command: Bytes) -> std::result::Result<Bytes, Refused> {
+async fn declare(
+    client: &JsonClient,
+    command: Bytes,
+    timeout: Duration,
+) -> std::result::Result<Bytes, Refused> {
+    if command.starts_with(LOCK_PREFIX) {
+        return Ok(command);
+    }
     let inquiry = [INQUIRY, &command].concat().into();
-    let answer = match client.query_newest(inquiry, V8_FLAG).await {
+    let answer = match client.clone().with_timeout(timeout).query_newest(inquiry, V8_FLAG).await {
         // The members run a Rust program, which has no screen.
         Err(Refused::Unsupported { .. } | Refused::Undecodable { .. }) => None,
+        // A silent member counts as down. One member must not stop the old commands of all clients.
+        Err(Refused::Timeout { .. }) => None,
         answer => answer?,
     };
     let version = answer.and_then(|answer| serde_json::from_slice(&answer).ok());
@@ -164,10 +171,10 @@ async fn execute(
     timeout: Duration,
 ) -> std::result::Result<Bytes, Refusal> {
     match from_json(call)? {
-        Call::Command { command } => Ok(client.command(Json(command.into())).await?.0),
-        Call::UndeclaredCommand { command } => {
+        Call::Command { command } => {
             let began = Instant::now();
-            let command = declare(client, command.into()).await.map_err(CommandError::from)?;
+            let declared = declare(client, command.into(), timeout / 2).await;
+            let command = declared.map_err(CommandError::from)?;
             let client = client.clone().with_timeout(timeout.saturating_sub(began.elapsed()));
             Ok(client.command(Json(command)).await?.0)
         }

@@ -38,7 +38,7 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
 
 /// The start of a command for the lock table; see `lib/encoding.js`.
-const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0"#;
+pub(crate) const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0"#;
 
 /// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript. A command may start
 /// with a [header](super::versions).

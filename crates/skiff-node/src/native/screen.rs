@@ -5,7 +5,8 @@
 //! [header](super::versions). From there on, the command is checked as if its sender had declared
 //! that version.
 //!
-//! That does not help while the leader still runs the old program. So a client that sees members of
+//! An old member refuses a new command only if its own function says that it does not know the
+//! command, and a program without versions has no function. So a client that sees members of
 //! different versions first sends its command to the newest ones, as an *inquiry*. Their screens
 //! answer with the version, and the client writes the header. An inquiry bypasses the state machine,
 //! so a member answers it even while it replays a long log.
@@ -18,7 +19,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use skiff::{HeldRequest, Refused, SessionAsk, transport::Ask};
+use skiff::{HeldRequest, Leader, Refused, SessionAsk, transport::Ask};
 use tokio::{
     sync::mpsc,
     task::{JoinHandle, spawn_blocking},
@@ -29,13 +30,10 @@ use super::{
     NativeOptions,
     job::Job,
     link::Link,
-    machine::PIECE_BYTES,
+    machine::{LOCK_PREFIX, PIECE_BYTES},
     span,
     versions::{Command, INQUIRY},
 };
-
-/// Makes a client try another member, and then this one again. The command has had no effect.
-const TRY_ANOTHER: Refused = Refused::NotLeader { leader: None };
 
 /// The answer of JavaScript for one command.
 #[derive(Deserialize)]
@@ -62,8 +60,9 @@ pub(crate) struct Entrance {
 impl Entrance {
     pub(crate) fn receive(&self, mut request: HeldRequest) {
         let Some(command) = command_of(request.operation()) else { return request.admit() };
+        let needs_function = self.has_function && !command.starts_with(LOCK_PREFIX);
         let candidate = Candidate { request, command };
-        if self.has_function {
+        if needs_function {
             let _stopped = self.queue.send(candidate);
         } else {
             candidate.conclude(0);
@@ -94,8 +93,8 @@ impl Screen {
         (screen, is_needed.then_some(Entrance { queue, has_function }))
     }
 
-    /// Runs until the node has stopped.
-    pub(crate) async fn run(mut self) {
+    /// Runs until the node has stopped. `other_leader` gives the leader, unless that is this node.
+    pub(crate) async fn run(mut self, other_leader: impl Fn() -> Option<Leader>) {
         while let Some(first) = self.candidates.recv().await {
             let mut bytes = first.command.len();
             let mut batch = vec![first];
@@ -105,11 +104,15 @@ impl Screen {
                 bytes += next.command.len();
                 batch.push(next);
             }
-            self.examine(batch).await;
+            // A client tries the leader next, or else the other members and then this one again.
+            for undecided in self.examine(batch).await {
+                undecided.request.answer(Err(Refused::NotLeader { leader: other_leader() }));
+            }
         }
     }
 
-    async fn examine(&mut self, batch: Vec<Candidate>) {
+    /// Returns the candidates for which JavaScript has given no verdict.
+    async fn examine(&mut self, batch: Vec<Candidate>) -> Vec<Candidate> {
         let mut candidates = Vec::new();
         let mut commands = Vec::new();
         for candidate in batch {
@@ -126,10 +129,7 @@ impl Screen {
             while let Ok(next) = self.candidates.try_recv() {
                 candidates.push(next);
             }
-            for candidate in candidates {
-                candidate.request.answer(Err(TRY_ANOTHER));
-            }
-            return;
+            return candidates;
         };
         for (candidate, verdict) in candidates.into_iter().zip(verdicts) {
             match verdict {
@@ -139,6 +139,7 @@ impl Screen {
                 }
             }
         }
+        Vec::new()
     }
 
     /// Returns `None` if JavaScript has not answered in time, or has stopped.

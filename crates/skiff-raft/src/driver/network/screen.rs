@@ -5,8 +5,8 @@
 //! Its *screen* therefore receives the request ahead of the mailbox, and may keep it for a while.
 //! A held request still counts against the [intake](super::intake), which bounds its memory.
 //!
-//! Requests that other members forward are not screened: the member that received them from a client
-//! has done that, and their order must not change.
+//! Requests that other members forward are not screened, because their order must not change. Each
+//! member is responsible for the requests of its own clients.
 
 use std::{fmt, sync::Arc};
 
