@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -171,15 +172,24 @@ impl Shared {
             }
         });
         // `None` means that the connection is drained although its client is still trusted.
+        let must_drain = async {
+            tokio::select! {
+                biased;
+                // The certificate has expired, or reloaded TLS files no longer accept the client.
+                refusal = self.security.revoked(&credential, &self.cluster) => Some(refusal),
+                _ = closing.wait_for(|is_closing| *is_closing) => None,
+                // The node has stopped serving. The drain tells a gRPC client to use another node.
+                // HTTP/1 connections stay, because probes must still be answered.
+                () = self.service.withdrawn(), if is_http2 => None,
+            }
+        };
+        // Each request wakes this task several times. The set polls its future only after that
+        // future's own wake-up, which saves a timer's check and several locks on all others.
+        let mut must_drain = FuturesUnordered::from_iter([must_drain]);
         let refusal = tokio::select! {
             biased;
             ended = &mut connection => return ended,
-            // The certificate has expired, or reloaded TLS files no longer accept the client.
-            refusal = self.security.revoked(&credential, &self.cluster) => Some(refusal),
-            _ = closing.wait_for(|is_closing| *is_closing) => None,
-            // The node has stopped serving. The drain tells a gRPC client to use another node.
-            // HTTP/1 connections stay, because probes must still be answered.
-            () = self.service.withdrawn(), if is_http2 => None,
+            refusal = must_drain.select_next_some() => refusal,
         };
         drain.notify_one();
         // A client can prolong a drain, so revocation still applies.
