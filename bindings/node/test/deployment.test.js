@@ -99,6 +99,25 @@ test('a new command is refused by every path, whichever member leads', async (t)
   assert.strictEqual(await retried(() => session.retry()), -3);
 });
 
+test("the manual's excerpt can follow the README's first program", async (t) => {
+  const page = fs.readFileSync(require.resolve('../../../docs/new-versions.md'), 'utf8');
+  const [, code] = /^```js\n(.*?)^```/ms.exec(page);
+  const excerpt = () => new Function('Node', `${code}; return node;`)(Object);
+  const cluster = await deployment(t, before);
+  const client = cluster.client({ requiredVersion: excerpt().requiredVersion });
+  for (const id of IDS) {
+    await client.command(PAY);
+    await assert.rejects(client.command(REFUND), REFUSED);
+    // The new program must convert this snapshot.
+    await cluster.stateOf(id);
+    await cluster.nodes[id].snapshot();
+    await cluster.restart(id, excerpt);
+  }
+  await cluster.allKnow(({ version }) => version === 1);
+  assert.strictEqual(await retried(() => client.command(REFUND)), 27);
+  for (const id of IDS) assert.deepStrictEqual(await cluster.stateOf(id), [['ann', { paid: 30, refunded: 3 }]]);
+});
+
 const unversioned = () => {
   const options = after();
   const restore = (entries) => options.restore(entries, typeof entries[0]?.[1] === 'number' ? 0 : 1);

@@ -16,6 +16,7 @@ mod history;
 mod limits;
 mod long_commands;
 mod machine;
+mod manual;
 mod math;
 mod migrations;
 #[cfg(unix)]
