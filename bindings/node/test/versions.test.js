@@ -253,7 +253,7 @@ test("a member's bad answer for a client's command refuses only that command", a
   const node = await single(t, program(2, { requiredVersion: picky, locks: true, encoding: 'v8' }));
   const client = clientOf(t, node, { encoding: 'v8' });
   const good = [{ needs: 2, tags: new Set('a') }, '$skiff.inquiry\n1'];
-  const bad = [null, 'surrogate', { needs: '1' }, { needs: 3 }];
+  const bad = [null, 'surrogate', { needs: '1' }, { needs: 3 }, { '$skiff.lock': -0.5, needs: 3 }];
   await Promise.all([
     ...bad.map((command) => assert.rejects(client.command(command), refused(/^on the member .*options\.requiredVersion/))),
     client.command(good[0]),

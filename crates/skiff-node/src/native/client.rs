@@ -155,11 +155,11 @@ async fn declare(
     }
     let inquiry = [INQUIRY, &command].concat().into();
     let answer = match client.clone().with_timeout(timeout).query_newest(inquiry, V8_FLAG).await {
-        // The members run a Rust program, which has no screen.
-        Err(Refused::Unsupported { .. } | Refused::Undecodable { .. }) => None,
-        // A silent member counts as down. One member must not stop the old commands of all clients.
-        Err(Refused::Timeout { .. }) => None,
-        answer => answer?,
+        Ok(answer) => answer,
+        Err(refused @ Refused::UpgradeRequired { .. }) => return Err(refused),
+        // One silent member must not stop the old commands of all clients, and a Rust program has no
+        // screen. The command itself reports a failed connection, after its whole timeout.
+        Err(_) => None,
     };
     let version = answer.and_then(|answer| serde_json::from_slice(&answer).ok());
     Ok(Command::requiring(version.unwrap_or(0), command))

@@ -37,8 +37,9 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 /// The start of the response to a command for which `options.apply` threw; see `lib/results.js`.
 const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
 
-/// The start of a command for the lock table; see `lib/encoding.js`.
-pub(crate) const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0"#;
+/// The start of a command for the lock table; see `lib/encoding.js`. Without the comma, a
+/// program's command with the value `-0.5` would match too.
+pub(crate) const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0,"#;
 
 /// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript. A command may start
 /// with a [header](super::versions).
