@@ -11,6 +11,7 @@ use std::{
 
 const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
+const BINDING: &str = "internal; the tests of the Node.js package cover it";
 const DEPRECATED: &str = "a deprecated name of a method that is used";
 const IMPORT: &str = "internal; only the program imports etcd's files, and its tests cover that";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
@@ -21,13 +22,15 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::checkpoint_after", DEPRECATED),
     ("Builder::id_generator", "the operator refers to servers by their names"),
     ("Builder::imported_state", IMPORT),
-    ("Builder::machine_version", "internal; the tests of the Node.js package cover it"),
+    ("Builder::machine_version", BINDING),
     ("Builder::members_before_import", IMPORT),
+    ("Builder::screen_requests", BINDING),
     ("Builder::startup_delay", "internal; only the program sets it, and its tests cover it"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
     ("Client::drain_host_to", "internal; `drain_host` calls it"),
     ("Client::over", DEPRECATED),
+    ("Client::query_newest", BINDING),
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
     ("HostBuilder::tls", TLS),
