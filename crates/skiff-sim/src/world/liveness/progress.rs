@@ -237,8 +237,8 @@ fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static
     if is_changing {
         return Some("a membership change is stuck");
     }
-    if is_being_replaced(cluster, leader) {
-        return Some("the leader's replacement is not promoted");
+    if has_pending_replacement(cluster, leader) {
+        return Some("a voter's replacement is not promoted");
     }
     if cluster.has_wiped_member() && !outside.clone().all(|node| node.is(Standing::Removed)) {
         return Some("a wiped node has not rejoined");
@@ -249,10 +249,10 @@ fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static
         .then_some("a removed node has not learned of its removal")
 }
 
-/// Whether a running learner is to replace the leader. Its promotion may wait for a copy of the held
-/// feed, and then ends the leader's term.
-fn is_being_replaced(cluster: &Cluster<'_>, leader: usize) -> bool {
+/// Whether a running learner is to replace a voter. Its promotion may wait for a copy of the held
+/// feed, and then removes that voter, which serves no more requests and may have been the leader.
+fn has_pending_replacement(cluster: &Cluster<'_>, leader: usize) -> bool {
     let Some(raft) = cluster.raft(leader) else { return false };
     let wishes = &raft.membership().wishes;
-    cluster.rafts().any(|learner| wishes.get(&learner.id()) == Some(&Some(raft.id())))
+    cluster.rafts().any(|learner| wishes.get(&learner.id()).is_some_and(Option::is_some))
 }
