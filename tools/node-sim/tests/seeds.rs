@@ -120,3 +120,16 @@ fn a_hold_whose_feed_is_copied_only_in_part_is_not_acknowledged() {
     let is_refusal = |line: &str| line.contains("the hold moves") && line.contains("Err(");
     assert!(output.lines().any(is_refusal), "the plan no longer reaches this case: {output}");
 }
+
+/// The power fails while a host deletes its diverged replica, after the journal has recorded the
+/// deletion. The replica must be replaced all the same.
+#[test]
+fn a_diverged_replica_rejoins_after_a_power_cut_in_its_deletion() {
+    let plan = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plans/power-cut-in-a-deletion.json");
+    let Finished { code, output } = simulate(&["--plan", plan, "--trace"]);
+    assert_eq!(code, Some(0), "{output}");
+    let of_host_a = output.lines().filter(|line| line.split_whitespace().nth(1) == Some("a"));
+    let mut remedy = of_host_a.skip_while(|line| !line.contains("group 2 has failed"));
+    let is_cut = remedy.any(|line| line.contains("PowerCut in place of"));
+    assert!(is_cut, "the plan no longer reaches this case: {output}");
+}

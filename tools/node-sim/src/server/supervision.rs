@@ -171,9 +171,10 @@ async fn remedy(program: &ServerProgram, host: &Host, replica: &GroupStatus) {
         return;
     }
     if replica.standing == "differs" {
-        if host.force_delete(*group).await.is_ok() {
-            *lock(&world.groups[group].instance().diverging) = None;
-        }
+        // This comes first, because a deletion can take effect although it fails or never returns.
+        // No later check would then find the replica.
+        *lock(&world.groups[group].instance().diverging) = None;
+        let _tried_again = host.force_delete(*group).await;
         return;
     }
     // A group that rejoins copies its log out of the journal.
