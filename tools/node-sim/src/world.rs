@@ -19,7 +19,7 @@ use std::{
 use skiff_sim_kernel::{Machine, now};
 
 pub(crate) use self::{
-    group::{Group, Instance, Outbox, Placement, Start},
+    group::{Group, Instance, Outbox, Placement, Start, TermLeader},
     process::{Calls, Slot, block_on},
 };
 use crate::{

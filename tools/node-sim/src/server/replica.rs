@@ -20,7 +20,9 @@ use crate::{
     engine::{AnyNode, Ledger, REDB_FILE, with_node},
     operator::make_room_for_copy,
     plan::{Engine, GroupId, Restart},
-    world::{CLUSTER, DATA_DIR, Group, Instance, PORT, Placement, Server, Start, World, lock},
+    world::{
+        CLUSTER, DATA_DIR, Group, Instance, PORT, Placement, Server, Start, TermLeader, World, lock,
+    },
 };
 
 /// How long a graceful leader task continues after it was asked to end.
@@ -297,6 +299,8 @@ async fn follow_status<M: Snapshots>(
         }
         if status.role() == Role::Leader {
             group.set_leader(server);
+            let leader = TermLeader { server, term: status.term, priority: status.priority };
+            lock(&instance.leaders).insert(status.term, leader);
         }
         if let Some(found) = &status.divergence {
             instance.record_divergence(server, found);

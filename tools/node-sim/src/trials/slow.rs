@@ -8,11 +8,11 @@
 //! 2. Large commands keep a leader's link busy for longer than an election timeout.
 //! 3. A new member receives those commands, by log or by snapshot.
 //!
-//! Every request must succeed within its bound, the leaders must stay, and each server must receive
-//! each command [about once](traffic). The group's record shows that no command is applied twice.
-//!
-//! One transfer of leadership is allowed: away from a slow disk, or to a higher priority.
+//! Every request must succeed within its bound, the [leaders] must stay, and each server must
+//! receive each command [about once](traffic). The group's record shows that no command is applied
+//! twice.
 
+mod leaders;
 mod requests;
 mod traffic;
 
@@ -22,12 +22,12 @@ use fastrand::Rng;
 use skiff_sim_kernel::now;
 use tokio::time::{sleep, timeout};
 
-use self::{requests::Load, traffic::Traffic};
+use self::{leaders::Leaders, requests::Load, traffic::Traffic};
 use super::site::Site;
 use crate::{
     operator::{Change, Operator, persist},
     plan::{Slowness, Topology},
-    world::{Start, World},
+    world::{Start, TermLeader, World, lock},
 };
 
 /// Longer than any run.
@@ -93,31 +93,22 @@ pub(super) async fn cluster(site: Site, rng: &mut Rng) {
 
     for (site, before) in sites.iter().zip(before) {
         let after = persist("find the leader", || leadership(*site)).await;
-        let had_slow_disk = Some(before.server) == slow_server;
-        // A host's preferred leader is unfit while its writes are slow, so it may take over late.
-        let is_preferred = after.priority > before.priority;
-        let transfers = u64::from(had_slow_disk || is_preferred);
-        let has_stayed = after.term <= before.term + transfers;
-        require!(has_stayed, SlowCluster, "group {} had {before:?}, then {after:?}", site.group.id);
+        let next = lock(&site.group.instance().leaders).get(&(before.term + 1)).copied();
+        let leaders = Leaders { before, next, after };
+        let group = site.group.id;
+        require!(leaders.are_permitted(slow_server), SlowCluster, "group {group} had {leaders:?}");
     }
     restore_disks(world);
     // The ending expects voters. An earlier promotion would have let the hosts move the leader.
     operator.change(Change::Promote(new.server)).await;
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Leadership {
-    server: usize,
-    term: u64,
-    priority: u32,
-}
-
 /// Fails unless all members follow the same leader.
-async fn leadership(site: Site) -> Result<Leadership, String> {
+async fn leadership(site: Site) -> Result<TermLeader, String> {
     let leader = site.leader();
     let status = on_node!(leader, node => Ok(node.status().await)).await?;
     let found =
-        Leadership { server: leader.server.index, term: status.term, priority: status.priority };
+        TermLeader { server: leader.server.index, term: status.term, priority: status.priority };
     for member in site.members() {
         let status = on_node!(member, node => Ok(node.status().await)).await?;
         if status.term != found.term || status.leader.as_ref() != Some(&leader.server.name) {
@@ -128,7 +119,7 @@ async fn leadership(site: Site) -> Result<Leadership, String> {
 }
 
 /// Waits until the groups keep their leaders while they are idle.
-async fn wait_for_leaders(world: &World, sites: &[Site]) -> Vec<Leadership> {
+async fn wait_for_leaders(world: &World, sites: &[Site]) -> Vec<TermLeader> {
     let settles_within = match world.plan.topology {
         Topology::Nodes => NODES_SETTLE_WITHIN,
         Topology::Hosts => HOSTS_SETTLE_WITHIN,
@@ -214,7 +205,7 @@ async fn add_learner(
     let shares_lane = new.world.groups.len() > 1 && !slowness.joins_by_snapshot;
     let delay = if shares_lane { slowness.time_to_send(state_bytes) } else { Duration::ZERO };
     load.during(delay, timely_join).await;
-    // The one transfer that the trial permits may come this late. The successor cannot know what its
+    // A transfer that the trial permits may come this late. The successor cannot know what its
     // predecessor has in flight, and sends that again.
     let senders = if new.leader().server.index == first_leader { 1 } else { 2 };
     traffic.check(new.server, senders * state_bytes);

@@ -33,6 +33,15 @@ pub(crate) struct Instance {
     pub(crate) divergence_reports: Mutex<Option<BTreeMap<usize, Comparison>>>,
     /// The servers that run the leader task now.
     pub(crate) leader_tasks: Mutex<BTreeSet<usize>>,
+    /// The leader of each term in which a server has reported that role.
+    pub(crate) leaders: Mutex<BTreeMap<u64, TermLeader>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TermLeader {
+    pub(crate) server: usize,
+    pub(crate) term: u64,
+    pub(crate) priority: u32,
 }
 
 /// A planted divergence. It changes no key, so that all other checks still hold.
