@@ -19,8 +19,9 @@ impl Leaders {
     /// Whether a permitted transfer explains each new term.
     pub(super) fn are_permitted(&self, slow_server: Option<usize>) -> bool {
         let Self { before, next, after } = *self;
+        let had_slow_disk = Some(before.server) == slow_server;
         let sound = match next {
-            Some(successor) if Some(before.server) == slow_server => successor,
+            Some(successor) if had_slow_disk && successor.server != before.server => successor,
             _ => before,
         };
         // A host's preferred leader is unfit while its writes are slow, so it may take over late.
@@ -61,5 +62,11 @@ mod tests {
         assert!(!is_permitted(Some(0), leader(2, 3)), "the slow server leads again");
         assert!(!is_permitted(None, leader(3, 3)), "an election has failed");
         assert!(!is_permitted(Some(0), leader(1, 4)), "there is a third new term");
+    }
+
+    #[test]
+    fn the_reelection_of_a_slow_leader_is_not_a_transfer() {
+        assert!(!leaders(Some(2), leader(2, 2)).are_permitted(Some(2)));
+        assert!(!leaders(Some(2), leader(3, 3)).are_permitted(Some(2)));
     }
 }
