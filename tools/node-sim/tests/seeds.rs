@@ -129,7 +129,12 @@ fn a_diverged_replica_rejoins_after_a_power_cut_in_its_deletion() {
     let Finished { code, output } = simulate(&["--plan", plan, "--trace"]);
     assert_eq!(code, Some(0), "{output}");
     let of_host_a = output.lines().filter(|line| line.split_whitespace().nth(1) == Some("a"));
-    let mut remedy = of_host_a.skip_while(|line| !line.contains("group 2 has failed"));
-    let is_cut = remedy.any(|line| line.contains("PowerCut in place of"));
-    assert!(is_cut, "the plan no longer reaches this case: {output}");
+    let is_failure = |line: &str| line.contains("group 2 has failed");
+    let remedy: Vec<_> = of_host_a.skip_while(|line| !is_failure(line)).skip(1).collect();
+    let is_cut = remedy.iter().any(|line| line.contains("PowerCut in place of"));
+    let has_returned = remedy.iter().any(|line| line.contains("the deletion of group 2"));
+    // The replica fails again after the restart unless the journal had recorded its deletion.
+    let has_survived = remedy.iter().any(|line| is_failure(line));
+    let is_reached = is_cut && !has_returned && !has_survived;
+    assert!(is_reached, "the plan no longer reaches this case: {output}");
 }

@@ -174,7 +174,9 @@ async fn remedy(program: &ServerProgram, host: &Host, replica: &GroupStatus) {
         // This comes first, because a deletion can take effect although it fails or never returns.
         // No later check would then find the replica.
         *lock(&world.groups[group].instance().diverging) = None;
-        let _tried_again = host.force_delete(*group).await;
+        // The next check retries a deletion that fails.
+        let outcome = host.force_delete(*group).await;
+        note!("the deletion of group {group} has returned {outcome:?}");
         return;
     }
     // A group that rejoins copies its log out of the journal.
