@@ -175,7 +175,10 @@ impl Log {
     }
 
     /// Builds write `id`, with up to `bytes_max` bytes of entries or one larger entry. No write may
-    /// be outstanding. On a full disk, a pending compaction is written alone to free space.
+    /// be outstanding.
+    ///
+    /// On a full disk, a pending compaction or reset is written without entries. The store refuses
+    /// a write as a whole, so entries that do not fit would keep it from freeing their space.
     pub(crate) fn next_write(
         &mut self,
         id: WriteId,
@@ -183,8 +186,8 @@ impl Log {
         bytes_max: usize,
         is_full: bool,
     ) -> (Write, Run) {
-        let frees_space = is_full && self.trims.compact_to.is_some();
-        let end = if frees_space { self.stored } else { self.last.index };
+        let frees_space = self.trims.compact_to.is_some() || self.trims.begin_after.is_some();
+        let end = if is_full && frees_space { self.stored } else { self.last.index };
         let entries = self.cached(self.stored.next(), end.next(), bytes_max);
         let last = entries.last().map_or(self.stored, |entry| entry.index);
         let trims = core::mem::take(&mut self.trims);

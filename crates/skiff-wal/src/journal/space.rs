@@ -24,8 +24,9 @@
 //! refuse commands.
 //!
 //! A group that has accepted a large write just before the journal became short is *blocked*: it
-//! retries that write until space returns, and stores no later entry meanwhile. Its leadership
-//! moves to a host with space, if there is one. Groups can also be blocked in two other cases:
+//! retries that write until space returns. A compaction or a reset of its log can overtake that
+//! write, but no later entry or vote can. Its leadership moves to a host with space, if there is
+//! one. Groups can also be blocked in two other cases:
 //!
 //! - On a volume below about 100 MiB, or with a small `disk_reserve_bytes`, the groups resume
 //!   before the journal accepts large writes again.

@@ -202,3 +202,32 @@ fn compaction_precedes_appends_on_a_full_disk() {
     let write = cluster.member(A).pending.take().unwrap();
     assert!(write.compact_to == Some(position) && write.entries.is_empty(), "{write:?}");
 }
+
+/// An installed snapshot replaces the whole log, so its reset frees space as a compaction does.
+#[test]
+fn a_reset_precedes_appends_on_a_full_disk() {
+    let mut cluster = Cluster::new(&[1, 2, 3], |c| c.keep_entries = 0);
+    cluster.make_leader(A);
+    cluster.isolate(&[C]);
+    (1..10).for_each(|token| cluster.propose(A, token, "x"));
+    cluster.settle();
+    cluster.snapshot(A);
+    let position = cluster.raft(A).snapshot();
+    cluster.propose(A, 10, "y");
+    cluster.heal();
+    assert!(cluster.run_until(1_000, |c| !c.supplies.is_empty()));
+
+    cluster.member(C).slow_disk = true;
+    cluster.supply(true);
+    assert!(cluster.run_until(1_000, |c| c.raft(C).last().index > position.index));
+    let write = cluster.member(C).pending.take().unwrap();
+    cluster.step(C, Input::Fault(Fault::WriteRefused { write: write.id }));
+    assert!(cluster.run_until(1_000, |c| c.members[&C].pending.is_some()));
+    let write = cluster.members[&C].pending.as_ref().unwrap();
+    assert!(write.begin_after == Some(position) && write.entries.is_empty(), "{write:?}");
+
+    cluster.member(C).slow_disk = false;
+    cluster.persist(C);
+    cluster.run(1_000);
+    assert_eq!(cluster.members[&C].store.last(), cluster.raft(A).last(), "the entries follow");
+}
