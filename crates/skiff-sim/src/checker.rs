@@ -86,6 +86,7 @@ mod election_timer;
 pub(crate) mod environment;
 mod events;
 mod feed;
+mod full_disk;
 mod holds;
 mod hooks;
 mod leader_append_only;
@@ -199,6 +200,7 @@ pub(crate) struct Checkers {
 pub(crate) struct ProcessCheckers {
     monotonic: Monotonic,
     election_timer: election_timer::ElectionTimer,
+    full_disk: full_disk::FullDisk,
     pub(crate) events: events::Events,
     pub(crate) notices: notices::Notices,
     pub(crate) rescue: rescue::Rescue,

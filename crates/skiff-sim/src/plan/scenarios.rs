@@ -64,6 +64,7 @@ impl Scenario {
         Self { name: "delayed-inputs", make: delayed_inputs },
         Self { name: "resumed-backups", make: resumed_backups },
         Self { name: "finishing-task", make: finishing_task },
+        Self { name: "full-after-install", make: full_after_install },
     ];
 
     /// Looks up a scenario by name.
@@ -331,6 +332,21 @@ fn data_faults(mut draft: Draft) -> Draft {
 /// Snapshots get ahead of the checkpoints, so that only those hold the compaction back.
 fn postponed_checkpoints(draft: Draft) -> Draft {
     compacting_often(draft, 0).with(Feature::PostponedCheckpoints).calls(Request::Command)
+}
+
+/// Node 2 needs a snapshot. Its disk fills at about the time when it has stored that snapshot, and
+/// has yet to reset its log.
+fn full_after_install(mut draft: Draft) -> Draft {
+    let who = Who::Node(2);
+    let absence = 500 * MS;
+    let fills_at = START + absence + draft.random.u64(..200 * MS);
+    // The log has then prepared no further segment, which the reset could use on a full disk.
+    draft.plan.knobs.segment_bytes = 1 << 20;
+    compacting_often(draft, 0)
+        .partition(START, Cut::Isolate(who), absence)
+        .fault(START + absence, Fault::SlowDisk { who, each: 30 * MS, nanos: LONG })
+        .fault(fills_at, Fault::FullDisk { who, nanos: LONG })
+        .calls(Request::Command)
 }
 
 /// A durable state machine, with a checkpoint and a snapshot after every few entries.

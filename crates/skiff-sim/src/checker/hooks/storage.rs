@@ -2,7 +2,7 @@
 
 use skiff_replica::{
     Position, Term,
-    core::{Entry, NodeId, Payload, Write},
+    core::{Entry, NodeId, Payload, Write, WriteId},
     storage::Recovered,
 };
 
@@ -37,6 +37,8 @@ impl Checkers {
         };
         log.in_flight = Some(write.clone());
         self.strict("log_matching", verdict)?;
+        let verdict = self.processes[node].full_disk.writes(write);
+        self.named("full_disk", verdict)?;
         // Only the leader that creates a membership entry decides on a promotion. Followers merely
         // store the entry.
         let observed = self.observed[node];
@@ -59,6 +61,12 @@ impl Checkers {
             format!("a write was reported durable with {unsynced} unsynced operations")
         });
         self.named("durable_before_told", verdict)
+    }
+
+    /// The log has refused a write as a whole, so a later recovery must find no part of it.
+    pub(crate) fn write_refused(&mut self, node: usize, write: WriteId) {
+        self.logs[node].in_flight = None;
+        self.processes[node].full_disk.refused(write);
     }
 
     /// A data directory was wiped. The node restarts with a new ID.

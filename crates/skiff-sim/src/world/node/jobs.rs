@@ -354,11 +354,9 @@ impl Node {
                 }
                 cx.reached.mends += u64::from(log.holes.is_empty());
             }
-            (_, Input::WriteFailed { recoverable: true, .. }) => {
+            (_, Input::WriteFailed { write, recoverable: true, .. }) => {
                 cx.reached.full_disks += 1;
-                // The log refused the write as a whole, so a later recovery must find no part of
-                // it.
-                cx.checkers.logs[node].in_flight = None;
+                cx.checkers.write_refused(node, *write);
             }
             (_, Input::WriteFailed { reason, .. }) => {
                 cx.trace(node, || format!("a write failed: {reason}"))
