@@ -150,6 +150,7 @@ async fn send_large_commands(load: &Load, site: Site, slowness: &Slowness, rng: 
     // A follower first forwards the command, and the leader then sends it to each follower.
     let delay = slowness.time_to_send(length * (1 + followers));
 
+    let leaders_before = count_leaders(site);
     let traffic = Traffic::begin(load);
     let commands = async {
         for number in 0..LARGE_COMMANDS {
@@ -161,10 +162,20 @@ async fn send_large_commands(load: &Load, site: Site, slowness: &Slowness, rng: 
     };
     load.during(delay, commands).await;
     let total = LARGE_COMMANDS * length;
+    // At most one of the commands is in flight during a transfer.
+    let resent = (count_leaders(site) - leaders_before) * length;
     for member in site.members() {
-        traffic.check(member.server, total);
+        traffic.check(member.server, total + resent);
     }
     total
+}
+
+/// The number of terms in which the site's group has had a leader.
+///
+/// A transfer that the trial permits may come in any phase. The successor cannot know what its
+/// predecessor has in flight, and sends that again.
+fn count_leaders(site: Site) -> usize {
+    lock(&site.group.instance().leaders).len()
 }
 
 /// Adds a learner to a group whose state has about `state_bytes`.
@@ -182,7 +193,7 @@ async fn add_learner(
     }
     note!("a new member joins");
     let end = new.leader().cursor().await.index();
-    let first_leader = new.leader().server.index;
+    let leaders_before = count_leaders(new);
     let traffic = Traffic::begin(load);
     operator.place(new.server, Start::Learner).await;
     // The creation of its files takes many syncs, and does not involve the others.
@@ -205,9 +216,7 @@ async fn add_learner(
     let shares_lane = new.world.groups.len() > 1 && !slowness.joins_by_snapshot;
     let delay = if shares_lane { slowness.time_to_send(state_bytes) } else { Duration::ZERO };
     load.during(delay, timely_join).await;
-    // A transfer that the trial permits may come this late. The successor cannot know what its
-    // predecessor has in flight, and sends that again.
-    let senders = if new.leader().server.index == first_leader { 1 } else { 2 };
+    let senders = 1 + count_leaders(new) - leaders_before;
     traffic.check(new.server, senders * state_bytes);
 
     let status = new.promptly("report", || on_node!(new, node => Ok(node.status().await))).await;
