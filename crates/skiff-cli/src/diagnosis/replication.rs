@@ -59,9 +59,9 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             "replica-diverged",
             found.to_string(),
             cluster.survey.remedy(
-                "stop writing, and find the cause. Then back up the member with the correct state, \
-                 and restore the cluster from that file",
-                Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
+                "stop writing, and find the cause. Then back up each member, and restore the \
+                 cluster from the file with the correct state",
+                Command::OtherNodes("skiff backup FILE --local --nodes ADDRESS"),
             ),
         ));
     }

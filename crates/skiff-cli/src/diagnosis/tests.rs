@@ -187,6 +187,14 @@ fn each_condition_has_its_code() {
     assert_eq!(codes(removed), ["no-member"]);
 }
 
+/// The members still run, and `--data-dir` cannot replay the log of a user's state machine.
+#[test]
+fn members_without_a_majority_are_backed_up_through_their_addresses() {
+    let split = json!({ "index": 7, "equal": [], "different": ["a", "b", "c"], "silent": [] });
+    let found = findings(|all| all[0]["divergence"] = split);
+    assert_eq!(found[0].command, "skiff backup FILE --local --nodes ADDRESS");
+}
+
 #[test]
 fn a_conflict_is_not_mistaken_for_lost_files() {
     let mut survey = surveyed(|all| {
