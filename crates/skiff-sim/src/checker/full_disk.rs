@@ -20,7 +20,7 @@ impl FullDisk {
     }
 
     pub(crate) fn writes(&mut self, write: &Write) -> Verdict {
-        // A core that has restarted within the process numbers its writes anew.
+        // A core that has restarted within the process numbers its writes from 1 again.
         let is_retry =
             self.refused.take().is_some_and(|id| id.0.checked_add(1) == Some(write.id.0));
         let Some(base) = write.compact_to.or(write.begin_after) else { return Ok(()) };
