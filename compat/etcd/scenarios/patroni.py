@@ -12,7 +12,17 @@ from pathlib import Path
 import install
 import settings
 from cluster import BaseCluster, Node, Server
-from harness import HOST, Process, Workspace, http_get, require, require_equal, verified, wait_for
+from harness import (
+    HOST,
+    Failure,
+    Process,
+    Workspace,
+    http_get,
+    require,
+    require_equal,
+    verified,
+    wait_for,
+)
 from network import create_hosts
 
 TTL = 20
@@ -118,6 +128,16 @@ class Database:
             return []
         return self.sql("SELECT id FROM test ORDER BY id").split()
 
+    def has_rejoined_with(self, rows: list[str]) -> bool:
+        """Returns true if a former primary is a replica that has exactly these rows."""
+        if not self.has_role("replica"):
+            return False
+        try:
+            return self.rows() == rows
+        except Failure:
+            # Patroni can report the role first, and then stop PostgreSQL to run pg_rewind.
+            return False
+
     def timeline(self) -> int:
         return int(self.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")[:8], 16)
 
@@ -207,6 +227,6 @@ def run(workspace: Workspace, server: Server) -> None:
     second.insert(rows)
     first.restart()
     first.wait_for_role("replica")
-    wait_for("pg1 to replicate from pg2", lambda: first.rows() == rows, timeout=60)
+    wait_for("pg1 to replicate from pg2", lambda: first.has_rejoined_with(rows), timeout=60)
     verified("rejoin: pg1 restarted as a replica and received a row written to pg2")
     cluster.wait_until_healthy()
