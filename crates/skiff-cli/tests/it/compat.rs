@@ -3,7 +3,9 @@
 mod certs;
 mod etcd;
 mod etcd_command;
+mod etcd_imported;
 mod etcd_log;
+mod etcd_members;
 mod etcd_users;
 mod feed;
 mod feed_copied;
@@ -12,6 +14,8 @@ mod host_supervised;
 mod interface;
 mod ledger;
 mod level_6;
+mod level_7;
+mod node_durable;
 mod node_locks;
 mod node_parts;
 mod plan;

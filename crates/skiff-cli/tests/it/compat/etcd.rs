@@ -43,8 +43,7 @@ fn an_etcd_backup_keeps_its_history_and_leases() {
         let address = free_address();
         restore(root.path(), &address);
         let node = Etcd::start(&root.path().join("r"), &address, &[]);
-        node.assert_history(3, 6);
-        node.assert_leases(&[("1", &["keyC"]), ("3", &[])]);
+        node.assert_early_history();
     }
 }
 
@@ -78,8 +77,13 @@ impl Etcd {
     }
 
     /// Waits until the server has opened its etcd port at `address`.
-    pub(super) fn attach(mut server: Server, address: String) -> Self {
-        server.hear("serving etcd clients");
+    pub(super) fn attach(server: Server, address: String) -> Self {
+        Self::attach_after("serving etcd clients", server, address)
+    }
+
+    /// Like [`Self::attach`], for a program that announces its port with another line.
+    pub(super) fn attach_after(line: &str, mut server: Server, address: String) -> Self {
+        server.hear(line);
         Self { server, address, token: None }
     }
 
@@ -100,26 +104,40 @@ impl Etcd {
 
     /// Commits all changes, leases and compactions, with a snapshot after revision 6.
     pub(super) fn write_history(&self, take_snapshot: impl FnOnce()) {
-        let commit = |revision| {
-            let changes = CHANGES.iter().filter(|change| change.0 == revision);
-            let operations = changes.map(|(_, key, value, lease)| match value {
-                Some(value) => {
-                    json!({ "request_put": { "key": key, "value": value, "lease": lease } })
-                }
-                None => json!({ "request_delete_range": { "key": key } }),
-            });
-            self.ok("kv/txn", json!({ "success": operations.collect::<Vec<_>>() }));
-        };
+        self.write_early_history();
+        take_snapshot();
+        self.write_late_history();
+    }
+
+    /// Commits the history up to revision 6.
+    pub(super) fn write_early_history(&self) {
         self.ok("lease/grant", json!({ "ID": 1, "TTL": TTL }));
         self.ok("lease/grant", json!({ "ID": 3, "TTL": TTL }));
-        (2..=6).for_each(commit);
+        (2..=6).for_each(|revision| self.commit(revision));
         self.ok("kv/compaction", json!({ "revision": 3 }));
-        take_snapshot();
+    }
 
+    /// Commits the history after revision 6.
+    pub(super) fn write_late_history(&self) {
         self.ok("lease/grant", json!({ "ID": 2, "TTL": TTL }));
-        (7..=8).for_each(commit);
+        (7..=8).for_each(|revision| self.commit(revision));
         self.ok("lease/revoke", json!({ "ID": 3 }));
         self.ok("kv/compaction", json!({ "revision": 4 }));
+    }
+
+    fn commit(&self, revision: u64) {
+        let changes = CHANGES.iter().filter(|change| change.0 == revision);
+        let operations = changes.map(|(_, key, value, lease)| match value {
+            Some(value) => json!({ "request_put": { "key": key, "value": value, "lease": lease } }),
+            None => json!({ "request_delete_range": { "key": key } }),
+        });
+        self.ok("kv/txn", json!({ "success": operations.collect::<Vec<_>>() }));
+    }
+
+    /// Asserts that the node has exactly what `write_early_history` has committed.
+    pub(super) fn assert_early_history(&self) {
+        self.assert_history(3, 6);
+        self.assert_leases(&[("1", &["keyC"]), ("3", &[])]);
     }
 
     /// Asserts that the node has exactly what `write_history` has committed.

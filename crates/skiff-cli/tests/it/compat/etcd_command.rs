@@ -40,7 +40,7 @@ fn write_fixture() {
     node.server.kill();
 }
 
-fn initial_flags(peer: &str) -> Vec<String> {
+pub(super) fn initial_flags(peer: &str) -> Vec<String> {
     vec![
         format!("--initial-advertise-peer-urls=http://{peer}"),
         format!("--initial-cluster=a=http://{peer}"),
@@ -49,20 +49,31 @@ fn initial_flags(peer: &str) -> Vec<String> {
     ]
 }
 
-fn start(root: &Path, peer: &str, flags: &[String]) -> Etcd {
+pub(super) fn listen_flags(peer: &str, client: &str) -> Vec<String> {
+    vec![
+        "--name=a".to_owned(),
+        format!("--listen-peer-urls=http://{peer}"),
+        format!("--listen-client-urls=http://{client}"),
+        format!("--advertise-client-urls=http://{client}"),
+    ]
+}
+
+/// Starts `skiff etcd`, and waits until its port is open.
+pub(super) fn spawn(root: &Path, peer: &str, flags: &[String]) -> Etcd {
     let address = free_address();
-    let mut etcd = command(&["etcd", "--name=a"]);
-    etcd.arg(format!("--listen-peer-urls=http://{peer}"));
-    etcd.arg(format!("--listen-client-urls=http://{address}"));
-    etcd.arg(format!("--advertise-client-urls=http://{address}"));
-    etcd.args(flags).current_dir(root);
-    let node = Etcd::attach(Server::spawn(etcd), address);
+    let mut etcd = command(&["etcd"]);
+    etcd.args(listen_flags(peer, &address)).args(flags).current_dir(root);
+    Etcd::attach(Server::spawn(etcd), address)
+}
+
+fn start(root: &Path, peer: &str, flags: &[String]) -> Etcd {
+    let node = spawn(root, peer, flags);
     node.wait_until_serving();
     node
 }
 
 /// The IDs by which etcd's clients know the cluster and its only member.
-fn identity(node: &Etcd) -> Value {
+pub(super) fn identity(node: &Etcd) -> Value {
     let list = node.ok("cluster/member/list", json!({}));
     let members = list["members"].as_array().unwrap();
     assert_eq!(members.len(), 1, "{list}");

@@ -15,10 +15,11 @@ use skiff_etcd::{
 use super::{later_releases, unpack, write::output};
 
 /// The final digest of each release's log.
-const DIGESTS: [(&str, u64); 3] = [
+const DIGESTS: [(&str, u64); 4] = [
     ("4383d9b", 0x8e23_652f_bc57_7435),
     ("e54399b", 0x8e23_652f_bc57_7435),
     ("928033d", 0x8e23_652f_bc57_7435),
+    ("2bbf032", 0x8e23_652f_bc57_7435),
 ];
 const SECOND: u64 = 1_000_000_000;
 

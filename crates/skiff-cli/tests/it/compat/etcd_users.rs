@@ -67,13 +67,13 @@ fn write_fixture() {
     node.server.kill();
 }
 
-fn add_role(node: &Etcd, name: &str, access: &str) {
+pub(super) fn add_role(node: &Etcd, name: &str, access: &str) {
     node.ok("auth/role/add", json!({ "name": name }));
     let permission = json!({ "permType": access, "key": "keyA", "range_end": FORBIDDEN });
     node.ok("auth/role/grant", json!({ "name": name, "perm": permission }));
 }
 
-fn add_user(node: &Etcd, name: &str, password: &str, role: &str) {
+pub(super) fn add_user(node: &Etcd, name: &str, password: &str, role: &str) {
     node.ok("auth/user/add", json!({ "name": name, "password": password }));
     node.ok("auth/user/grant", json!({ "user": name, "role": role }));
 }
@@ -83,7 +83,7 @@ fn authenticate(node: &Etcd, name: &str, password: &str) -> Value {
 }
 
 /// Sends the following calls as this user. Waits for a node that is still starting.
-fn log_in(node: &mut Etcd, name: &str, password: &str) {
+pub(super) fn log_in(node: &mut Etcd, name: &str, password: &str) {
     node.token = None;
     let token = eventually("a token", || {
         let response = authenticate(node, name, password);
@@ -93,7 +93,7 @@ fn log_in(node: &mut Etcd, name: &str, password: &str) {
 }
 
 /// Asserts that exactly these users exist, and that a call needs one of them.
-fn assert_users(node: &mut Etcd, users: &[&str]) {
+pub(super) fn assert_users(node: &mut Etcd, users: &[&str]) {
     log_in(node, "root", "secret");
     assert_eq!(node.ok("auth/user/list", json!({}))["users"], json!(users));
     node.token = None;

@@ -11,33 +11,31 @@ use skiff::{At, Consistency, Node, Queries as _, Snapshots, StateMachine, backup
 
 use super::{
     ledger::{Ledger, Posting, posting},
-    releases_since, run, unpack,
+    run, unpack,
     write::output,
 };
 use crate::common::{TIMEOUT, eventually_async, free_address, path};
 
+/// The only release that writes this level. Later ones go straight to level 7.
+const RELEASE: &str = "928033d";
 const IN_BACKUP: u8 = 6;
 const COMMANDS: u8 = 12;
 
 #[tokio::test]
 async fn a_directory_keeps_feature_level_6() {
-    for release in releases_since("928033d") {
-        let root = unpack(release, "level-6");
-        let dir = root.path().join("a");
-        run(&["log", "verify", path(&dir)]);
-        assert_level_and_postings(&dir, COMMANDS).await;
-    }
+    let root = unpack(RELEASE, "level-6");
+    let dir = root.path().join("a");
+    run(&["log", "verify", path(&dir)]);
+    assert_level_and_postings(&dir, COMMANDS).await;
 }
 
 #[tokio::test]
 async fn a_backup_keeps_feature_level_6() {
-    for release in releases_since("928033d") {
-        let root = unpack(release, "level-6");
-        let dir = root.path().join("r");
-        let restore = Restore { name: "a".into(), address: free_address(), cluster: None };
-        skiff::backup::restore::<Ledger>(&root.path().join("backup"), &dir, &restore).unwrap();
-        assert_level_and_postings(&dir, IN_BACKUP).await;
-    }
+    let root = unpack(RELEASE, "level-6");
+    let dir = root.path().join("r");
+    let restore = Restore { name: "a".into(), address: free_address(), cluster: None };
+    skiff::backup::restore::<Ledger>(&root.path().join("backup"), &dir, &restore).unwrap();
+    assert_level_and_postings(&dir, IN_BACKUP).await;
 }
 
 #[tokio::test]
