@@ -1,5 +1,6 @@
 //! Data written by the releases opens, and their interfaces are kept. See `compat/README.md`.
 
+mod absent_member;
 mod certs;
 mod etcd;
 mod etcd_command;
