@@ -1,6 +1,6 @@
 # The server's images: the program and its C library, without a shell. In a clone:
-#   docker build --file Containerfile --tag skiff:0.1.3 .
-#   docker build --file Containerfile --target skiff-etcd --tag skiff-etcd:0.1.3 .
+#   docker build --file Containerfile --tag skiff:0.2.0 .
+#   docker build --file Containerfile --target skiff-etcd --tag skiff-etcd:0.2.0 .
 
 FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends nodejs

@@ -12,7 +12,7 @@ x-environment: &environment
   SKIFF_NODES: a:7001,b:7001,c:7001
 
 x-node: &node
-  image: skiff:0.1.3
+  image: skiff:0.2.0
   command: [serve]
   restart: unless-stopped
   # A graceful shutdown can take longer than the default of 10 s if the peers do not respond.

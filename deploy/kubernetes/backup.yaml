@@ -34,7 +34,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: skiff:0.1.3
+              image: skiff:0.2.0
               args: [backup, /backup, --keep, "14", --timeout, 5m]
               env:
                 - { name: SKIFF_NODES, value: "skiff:7001" }

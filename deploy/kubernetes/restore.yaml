@@ -30,7 +30,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: restore
-          image: skiff:0.1.3
+          image: skiff:0.2.0
           args:
             - restore
             - /backup/FILE

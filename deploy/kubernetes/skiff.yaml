@@ -71,7 +71,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: skiff }
       containers:
         - name: skiff
-          image: skiff:0.1.3
+          image: skiff:0.2.0
           args: [serve]
           # Sets SKIFF_NO_BOOTSTRAP. Create it once the cluster exists.
           envFrom:
