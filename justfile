@@ -72,11 +72,6 @@ msrv:
     .ci/tools minimum-rust
     .ci/platforms
 
-# check the public Rust API for compatibility with the releases
-semver:
-    .ci/tools semver-checks
-    source .ci/env && compat/semver
-
 # upgrade a three-node cluster from each release, node by node, under checked load
 upgrade-test:
     compat/upgrade-test

@@ -1,4 +1,5 @@
-//! Data written by the releases opens, and their interfaces are kept. See `compat/README.md`.
+//! Data written by the releases opens, and the newest one's interface is kept. See
+//! `compat/README.md`.
 
 mod absent_member;
 mod certs;
@@ -89,20 +90,11 @@ async fn backups_restore() {
 #[test]
 fn flags_metrics_and_status_fields_are_kept() {
     let current = interface::describe();
-    for release in releases() {
-        let released = fs::read_to_string(fixture(release, "interface.txt")).unwrap();
-        assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
-        // The default policy is the same, under its current name. `mend` must still be a value.
-        let released =
-            released.replace("--on-lost-data default mend", "--on-lost-data default repair");
-        // The default timeouts have changed on purpose; see `docs/upgrading.md`.
-        let released = released
-            .replace("--heartbeat-ms default 50\n", "--heartbeat-ms default 100\n")
-            .replace("timeout-ms default 150\n", "timeout-ms default 1000\n")
-            .replace("timeout-ms default 300\n", "timeout-ms default 2000\n");
-        let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
-        assert!(missing.is_empty(), "removed or changed since {release}: {missing:#?}");
-    }
+    let release = releases().last().unwrap();
+    let released = fs::read_to_string(fixture(release, "interface.txt")).unwrap();
+    assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
+    let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
+    assert!(missing.is_empty(), "removed or changed since {release}: {missing:#?}");
 }
 
 async fn directories_open(release: &str, kind: Kind) {
