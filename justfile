@@ -72,7 +72,7 @@ msrv:
     .ci/tools minimum-rust
     .ci/platforms
 
-# upgrade a three-node cluster from each release, node by node, under checked load
+# test a rolling upgrade from 0.1.3 and back under checked load, and the refusal of 0.1.2
 upgrade-test:
     compat/upgrade-test
 

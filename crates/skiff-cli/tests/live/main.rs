@@ -19,8 +19,9 @@
 //! - **Planned operations,** in which no request may fail: adding and removing a member, a
 //!   leadership transfer, a rolling restart, and a migration from plaintext to TLS. The short form
 //!   of the rolling restart uses election timeouts of 2 to 3 s.
-//! - **Upgrades.** A rolling upgrade from a release must fail no request. The nodes of an etcd
-//!   cluster must also stay equal.
+//! - **Upgrades.** A rolling upgrade from 0.1.3 and its rollback must fail no request. The nodes of
+//!   an etcd cluster must also stay equal. An older release must be refused, and must keep its data
+//!   in an upgrade by a full stop.
 //! - **Catching up.** A wiped node is restarted and rejoins. A follower catches up from the log
 //!   when it is 8 MB behind, or 1 GB in the long form.
 //! - **Overload.** The leader gets four times the load that it can serve while a follower is

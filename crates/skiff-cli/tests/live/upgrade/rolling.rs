@@ -1,0 +1,92 @@
+//! A cluster of a release that can run beside this tree is upgraded node by node, under load, and
+//! rolled back in the same way.
+
+#[path = "../../common/findings.rs"]
+mod findings;
+
+use std::ffi::OsStr;
+
+use serde_json::json;
+
+use super::{etcd::Etcd, options, released, run};
+use crate::{cluster::Cluster, common::SKIFF};
+
+#[test]
+#[ignore = "needs the released program: `just upgrade-test`"]
+fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
+    let released = released();
+    let current = OsStr::new(SKIFF);
+    let mut cluster = Cluster::bootstrapped_from(released.clone().into(), 3, options, None);
+    let clients = cluster.clients_with_long_timeout();
+    for (from, to) in [(&*released, current), (current, &*released)] {
+        for node in 0..3 {
+            cluster.program = to.into();
+            restart_behind(&mut cluster, node);
+            cluster.transfer(node);
+            if node < 2 {
+                // A follower catches up from a leader with the other program, and then leads.
+                cluster.program = from.into();
+                restart_behind(&mut cluster, 2);
+                cluster.transfer(2);
+                let [older, newer] = if to == current { [2, 0] } else { [0, 2] };
+                assert_doctor_names_older_node(&cluster, older, newer);
+            }
+            // The released client compares the state machines of both versions.
+            run(&released, &["compare", "--nodes", cluster.address(node)]);
+        }
+        findings::healthy(&["--nodes", cluster.address(0)]);
+        cluster.history.wait_for_more(200);
+    }
+    let failed = cluster.history.failed();
+    cluster.verify(clients, "three nodes upgraded and rolled back one by one");
+    assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
+}
+
+#[test]
+#[ignore = "needs the released program: `just upgrade-test`"]
+fn a_rolling_upgrade_and_its_rollback_keep_the_nodes_of_an_etcd_cluster_equal() {
+    let released = released();
+    let current = OsStr::new(SKIFF);
+    let mut cluster = Etcd::bootstrapped(&released);
+    let peers = cluster.peers.join(",");
+    let mut roles = Vec::new();
+    cluster.write(3);
+    for (from, to) in [(&*released, current), (current, &*released)] {
+        // As above, `n2` catches up from each leader with the other program, and then leads.
+        for (node, program) in [(0, to), (2, from), (1, to), (2, from), (2, to)] {
+            cluster.stop(node);
+            cluster.write(7);
+            cluster.start(node, program);
+            cluster.write(3);
+            run(&released, &["transfer", "--to", &format!("n{node}"), "--nodes", &peers]);
+            cluster.write(3);
+            run(&released, &["compare", "--nodes", &peers]);
+            cluster.common_hash();
+
+            // The hash does not cover the roles.
+            let role = format!("role-{:02}", roles.len());
+            cluster.call(0, "auth/role/add", json!({ "name": role }));
+            roles.push(role);
+            assert_eq!(cluster.call(node, "auth/role/list", json!({}))["roles"], json!(roles));
+        }
+    }
+}
+
+/// The doctor must report the node that runs the release, and not the one that runs this tree.
+fn assert_doctor_names_older_node(cluster: &Cluster, older: usize, newer: usize) {
+    let finding = findings::only(&["--nodes", cluster.address(older)], "mixed-versions");
+    assert!(finding.remedy.contains(&format!("`n{older}`")), "{finding:?}");
+    assert!(!finding.remedy.contains(&format!("`n{newer}`")), "{finding:?}");
+}
+
+/// Stops a node until the others have compacted their logs, and waits for it to catch up.
+fn restart_behind(cluster: &mut Cluster, node: usize) {
+    cluster.history.wait_for_more(200);
+    cluster.ask_no_more(node);
+    cluster.stop(node);
+    cluster.history.wait_for_more(600);
+    cluster.start(node);
+    cluster.server(node).wait_for_line("follows `");
+    cluster.ask(node);
+    cluster.history.wait_for_more(200);
+}
