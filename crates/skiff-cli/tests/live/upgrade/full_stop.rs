@@ -24,16 +24,16 @@ fn an_upgraded_node_refuses_the_old_majority_and_can_return_to_it() {
     let current = OsStr::new(SKIFF);
     let mut store = Store::bootstrapped(&released);
     store.stop(2);
-    let stale = store.listing.clone();
     store.write(&released, &[0, 1]);
 
     store.start(2, current);
     store.assert_logs_refusal(2);
+    let before = store.status(2);
     store.write(&released, &[0, 1]);
     store.assert_complete(&released, &[0, 1]);
-    assert_eq!(store.status(2).leader, None);
-    let local = store.run(current, &[2], &["list", "--local"]);
-    assert!(stale.starts_with(&local), "the refused leader has replicated:\n{local}");
+    let after = store.status(2);
+    assert_eq!(after.leader, None);
+    assert_eq!(after.last, before.last, "the node has accepted entries from a refused leader");
 
     store.stop(2);
     store.start(2, &released);
@@ -55,7 +55,7 @@ fn an_upgraded_majority_refuses_the_last_old_node_until_it_is_upgraded() {
     store.write(current, &[1, 2]);
     store.assert_complete(current, &[1, 2]);
     let local = store.run(&released, &[0], &["list", "--local"]);
-    assert!(stale.starts_with(&local), "the leader has replicated to a refused node:\n{local}");
+    assert_eq!(local, stale, "the leader has replicated to a refused node");
 
     store.stop(0);
     store.start(0, current);
