@@ -16,7 +16,6 @@
 mod campaign;
 mod check;
 mod checker;
-mod compat;
 mod coverage;
 pub mod crash_points;
 mod erased;
@@ -40,7 +39,6 @@ mod world;
 
 pub use campaign::{Campaign, Failed, Totals};
 pub use check::{Cause, Check, Finding, Rng};
-pub use compat::{Dice, Plan, run, run_with_trace, shrink};
 pub use coverage::Coverage;
 pub use failure::Failure;
 pub use part::{InvalidPart, Part};

@@ -93,8 +93,6 @@ use std::collections::BTreeMap;
 
 pub use model::{Leads, Leaves, Model, Needs, Observed};
 pub use register::{Register, RegisterOp, RegisterOutput};
-/// The former names of [`RegisterOp`] and [`RegisterOutput`].
-pub use register::{RegisterOp as Act, RegisterOutput as Told};
 pub use verdict::{Verdict, Violation};
 pub use witness::is_witness;
 

@@ -1,7 +1,8 @@
 //! The plan of a run: cluster size, settings, faults and requests, as plain data.
 //!
-//! A plan generated from a seed can be saved, edited and run again. Details that it leaves open,
-//! such as each delay and each sector of a torn write, are drawn from the seed's random streams.
+//! A plan generated from a seed can be saved, edited and [read](SimPlan::from_json) again. Details
+//! that it leaves open, such as each delay and each sector of a torn write, are drawn from the
+//! seed's random streams.
 
 mod action;
 mod calls;
@@ -11,6 +12,7 @@ mod generator;
 mod knobs;
 mod node_settings;
 mod permanent_fault;
+mod saved;
 mod scenarios;
 
 use std::collections::BTreeSet;
@@ -28,7 +30,6 @@ pub use self::{
     permanent_fault::PermanentFault,
     scenarios::Scenario,
 };
-pub use crate::compat::{Ailment, Plan, PlannedCall};
 
 /// A millisecond, in nanoseconds.
 pub const MS: u64 = 1_000_000;

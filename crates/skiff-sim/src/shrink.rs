@@ -2,7 +2,6 @@
 //! then nodes, then shortens the run and simplifies the settings.
 
 use crate::{
-    compat::Plan,
     failure::Failure,
     plan::{Knobs, PermanentFault, SimPlan},
     report::Report,
@@ -11,9 +10,9 @@ use crate::{
 
 /// The result of [`SimPlan::shrink`].
 #[derive(Clone, Debug)]
-pub struct Shrunk<P = Plan> {
+pub struct Shrunk {
     /// The smallest failing plan found.
-    pub plan: P,
+    pub plan: SimPlan,
     /// That plan's failure.
     pub failure: Failure,
     /// The number of events in that plan's run.
@@ -30,8 +29,8 @@ impl SimPlan {
     pub fn shrink<W: Workload>(
         &self,
         workload: &W,
-        mut proceed: impl FnMut(&Shrunk<Self>) -> bool,
-    ) -> Option<Shrunk<Self>> {
+        mut proceed: impl FnMut(&Shrunk) -> bool,
+    ) -> Option<Shrunk> {
         let Report { failure, events, .. } = self.run(workload);
         let best = Shrunk { plan: self.clone(), failure: failure?, events, tried: 1 };
         let mut search = Search { best, workload, proceed: &mut proceed };
@@ -47,9 +46,9 @@ impl SimPlan {
 
 /// A running search. Its methods return `None` if the caller has stopped it.
 struct Search<'s, W> {
-    best: Shrunk<SimPlan>,
+    best: Shrunk,
     workload: &'s W,
-    proceed: &'s mut dyn FnMut(&Shrunk<SimPlan>) -> bool,
+    proceed: &'s mut dyn FnMut(&Shrunk) -> bool,
 }
 
 impl<W: Workload> Search<'_, W> {
@@ -70,10 +69,7 @@ impl<W: Workload> Search<'_, W> {
         }
         let plain = Knobs::plain(self.best.plan.nodes);
         self.attempt(|plan| plan.permanent_fault = PermanentFault::None)?;
-        self.attempt(|plan| {
-            plan.features.clear();
-            plan.knobs.latency_min = plain.latency_min;
-        })?;
+        self.attempt(|plan| plan.features.clear())?;
         for simplify in SIMPLIFICATIONS {
             self.attempt(|plan| simplify(&mut plan.knobs, &plain))?;
         }
@@ -82,6 +78,7 @@ impl<W: Workload> Search<'_, W> {
             plan.commit_interval = 0;
             plan.knobs.disk_max = plain.disk_max;
             plan.knobs.machine_max = plain.machine_max;
+            plan.knobs.latency_min = plain.latency_min;
             plan.knobs.latency_max = plain.latency_max;
         };
         self.attempt(reset_timing).map(drop)

@@ -6,11 +6,10 @@
 
 mod common;
 
-use common::{fault_free, run_seeds};
+use common::{run_seeds, with_faults};
 use skiff_sim::{
-    Plan, Registers,
-    plan::{ClockKnobs, Cut, Fault, Feature, Knobs, MS, Reading, SECOND, Successor, Who},
-    run,
+    Registers, SimPlan,
+    plan::{ClockKnobs, Cut, Fault, Feature, MS, Reading, SECOND, Successor, Who},
 };
 
 /// The time at which the faults begin.
@@ -22,14 +21,15 @@ const READ_PERIOD: u64 = 2 * FAILOVER;
 
 /// A plan with `faults`, in which every node receives a read each millisecond. The reads cycle
 /// through the consistency levels.
-fn reads_during(seed: u64, faults: &[(u64, Fault)]) -> Plan {
+fn reads_during(seed: u64, faults: &[(u64, Fault)]) -> SimPlan {
     let kinds = [Reading::Linearizable, Reading::Lease, Reading::Local, Reading::BoundedStale(10)];
     let reads = (START..START + READ_PERIOD).step_by(1_000_000).zip(kinds.into_iter().cycle());
     let at_every_node =
         |(at, how)| (0..3).map(move |node| (at, Fault::Read { who: Who::Node(node), how }));
-    let mut faults: Vec<_> = faults.iter().copied().chain(reads.flat_map(at_every_node)).collect();
-    faults.sort_by_key(|(at, _)| *at);
-    Plan { faults, nanos: 6 * SECOND, ..fault_free(seed, 3) }
+    let faults = faults.iter().copied().chain(reads.flat_map(at_every_node));
+    let mut plan = with_faults(seed, 3, faults);
+    plan.nanos = 6 * SECOND;
+    plan
 }
 
 const fn cut(at: u64, cut: Cut) -> (u64, Fault) {
@@ -39,12 +39,13 @@ const fn cut(at: u64, cut: Cut) -> (u64, Fault) {
 /// Isolates the leader. `cut` keeps the connections open, so only timeouts reveal the partition.
 const ISOLATE_LEADER: Cut = Cut::Isolate(Who::Leader);
 
-fn with_leases(plan: Plan) -> Plan {
-    Plan { knobs: plan.knobs.with(Feature::Leases).with(Feature::Staleness), ..plan }
+fn with_leases(mut plan: SimPlan) -> SimPlan {
+    plan.features.extend([Feature::Leases, Feature::Staleness]);
+    plan
 }
 
 /// No seed fails, with leases or without.
-fn assert_no_stale_reads(schedule: fn(u64) -> Plan) {
+fn assert_no_stale_reads(schedule: fn(u64) -> SimPlan) {
     #[cfg(feature = "overlay")]
     let _guard = planted::assert_detected(schedule);
     passes_without_leases(schedule);
@@ -53,7 +54,7 @@ fn assert_no_stale_reads(schedule: fn(u64) -> Plan) {
 }
 
 /// Asserts that no seed fails, and that reads reached a deposed leader.
-fn passes_without_leases(schedule: fn(u64) -> Plan) {
+fn passes_without_leases(schedule: fn(u64) -> SimPlan) {
     let (runs, reached) = run_seeds(24, schedule);
     assert!(reached.reads_at_deposed > 20 * runs, "too few reads at a deposed leader: {reached:?}");
     assert!(
@@ -113,12 +114,13 @@ fn leases_five_ways_forgotten_promise() {
 #[test]
 fn leases_five_ways_shorter_timeout() {
     assert_no_stale_reads(|seed| {
-        let plan = reads_during(seed, &[cut(START, ISOLATE_LEADER)]);
+        let mut plan = reads_during(seed, &[cut(START, ISOLATE_LEADER)]);
         // Two of the clocks are twice as fast, so that one of them is a follower's.
         let clock = |drift| ClockKnobs { offset: SECOND, drift };
-        let clocks = vec![clock(0), clock(1_000_000), clock(1_000_000)];
-        let knobs = Knobs { clocks, pre_vote: false, refuse_while_led: false, ..plan.knobs };
-        Plan { knobs, ..plan }
+        plan.knobs.clocks = vec![clock(0), clock(1_000_000), clock(1_000_000)];
+        plan.knobs.pre_vote = false;
+        plan.knobs.refuse_while_led = false;
+        plan
     });
 }
 
@@ -151,9 +153,9 @@ fn leases_five_ways_suspend() {
     passes_without_leases(schedule);
     // Equal jumps would split the vote. Here one follower campaigns, and the other is free to vote.
     let leap = |follower, nanos| (START, Fault::Leap { who: Who::Follower(follower), nanos });
-    let faults = vec![cut(START, ISOLATE_LEADER), leap(1, 150 * MS), leap(0, SECOND)];
-    let plan = |seed| with_leases(Plan { faults: faults.clone(), ..fault_free(seed, 3) });
-    let failure = (0..8).find_map(|seed| run(&plan(seed), &Registers).failure);
+    let faults = [cut(START, ISOLATE_LEADER), leap(1, 150 * MS), leap(0, SECOND)];
+    let plan = |seed| with_leases(with_faults(seed, 3, faults));
+    let failure = (0..8).find_map(|seed| plan(seed).run(&Registers).failure);
     assert_eq!(failure.map(|failure| failure.judge).as_deref(), Some("leases"));
 }
 
@@ -162,17 +164,17 @@ mod planted {
     use std::sync::{Mutex, MutexGuard, PoisonError};
 
     use skiff_replica::core::mutants::{Mutant, plant};
-    use skiff_sim::{Plan, Registers, run};
+    use skiff_sim::{Registers, SimPlan};
 
     /// A mutant is active in the whole process, so these tests run one at a time.
     static MUTANT_LOCK: Mutex<()> = Mutex::new(());
 
     /// Asserts that the schedule detects reads that skip leadership confirmation. No mutant is
     /// active while the returned guard is held.
-    pub(super) fn assert_detected(schedule: fn(u64) -> Plan) -> MutexGuard<'static, ()> {
+    pub(super) fn assert_detected(schedule: fn(u64) -> SimPlan) -> MutexGuard<'static, ()> {
         let guard = MUTANT_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         plant(Some(Mutant::ReadsWithoutRound));
-        let failure = (0..8).find_map(|seed| run(&schedule(seed), &Registers).failure);
+        let failure = (0..8).find_map(|seed| schedule(seed).run(&Registers).failure);
         plant(None);
         let failure = failure.unwrap_or_else(|| panic!("the stale reads were not detected"));
         assert_eq!(failure.judge, "reads", "{failure}");

@@ -8,6 +8,8 @@ use tempfile::tempdir;
 use crate::common::{path, skiff};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../skiff-sim/corpus");
+const PACKED_PLAN: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../compat/fixtures/4383d9b/plan.json");
 
 /// Runs `skiff sim`, and returns its exit code, stdout and stderr.
 fn sim(args: &[&str]) -> (Option<i32>, String, String) {
@@ -114,23 +116,20 @@ fn saved_plans_replay_the_same_run_in_both_formats() {
     let input = dir.path().join("plan.json");
     let out = dir.path().join("out");
     let read = |file| serde_json::from_slice::<Value>(&fs::read(file).unwrap()).unwrap();
-    let save = |plan: &Value, flags: &[&str]| {
+    let save = |plan: &Value| {
         fs::write(&input, plan.to_string()).unwrap();
-        let (code, run, _) =
-            sim(&[&["--plan", path(&input), "--save", path(&out)], flags].concat());
+        let (code, run, _) = sim(&["--plan", path(&input), "--save", path(&out)]);
         assert_eq!(code, Some(5));
         assert_eq!(sim(&["--plan", path(&out.join("plan.json"))]).1, run);
         read(out.join("plan.json"))
     };
-    let mut old = read(format!("{CORPUS}/priority-transfers-on-slow-disks-3300018776.json").into());
+    let mut old = read(PACKED_PLAN.into());
     old["canary"] = true.into();
-    assert_eq!(save(&old, &[]), old);
 
-    let mut new = save(&old, &["--named-fields"]);
+    let mut new = save(&old);
     assert!(new["features"].as_array().unwrap().contains(&"Priorities".into()), "{new}");
-    // The older format cannot hold this.
     new["commit_interval"] = 7.into();
-    assert_eq!(save(&new, &[]), new);
+    assert_eq!(save(&new), new);
 
     for (object, field, value) in
         [("", "nodes", 0), ("", "nodes", 9), ("/knobs", "los", 1), ("/knobs", "disk_max", 0)]

@@ -55,9 +55,6 @@ pub struct Sim {
     /// Directory for the plans of the first ten failed seeds, named after the seed
     #[arg(long, value_name = "DIR")]
     pub(crate) save: Option<PathBuf>,
-    /// Save plans with a named field for each feature, even if the older format can hold them
-    #[arg(long)]
-    pub(crate) named_fields: bool,
     /// Test the checkers: one seed in a hundred fails by design and must be detected
     #[arg(long)]
     pub(crate) canary: bool,

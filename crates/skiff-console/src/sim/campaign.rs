@@ -124,7 +124,7 @@ fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
         if args.shrink {
             single::shrink(args, &plan, &format!("seed-{seed}"))?;
         } else if let Some(dir) = &args.save {
-            single::save(args, dir, &plan, &format!("seed-{seed}"))?;
+            single::save(dir, &plan, &format!("seed-{seed}"))?;
         }
     }
     Ok(())

@@ -14,8 +14,8 @@ pub enum Who {
     Follower(usize),
 }
 
-/// A basic fault or operator action. Times are in nanoseconds. This type is exhaustive, so further
-/// faults are variants of [`Action`](super::Action).
+/// A basic fault or operator action. Times are in nanoseconds. [`Action`](super::Action) has the
+/// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
     /// The node crashes and restarts later.

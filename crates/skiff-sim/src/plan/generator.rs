@@ -84,7 +84,7 @@ impl SimPlan {
         plan.permanent_fault = permanent_fault(&mut stream(seed, 14), nodes);
         faults::add_to(&mut plan);
         plan.add_extras();
-        plan.with_convertible_durations()
+        plan
     }
 }
 

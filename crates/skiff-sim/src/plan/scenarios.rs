@@ -84,7 +84,7 @@ impl Scenario {
     pub fn sim_plan(&self, seed: u64) -> SimPlan {
         let mut plan = (self.make)(Draft::new(seed)).plan;
         plan.calls.sort_by_key(|call| call.at);
-        plan.with_convertible_durations()
+        plan
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use skiff_sim::{Campaign, Limits, Mode, Plan, Registers, run, shrink};
+use skiff_sim::{Campaign, Limits, Mode, Registers, SimPlan};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -29,29 +29,31 @@ fn without_a_canary_nothing_fails() {
     assert_eq!((totals.seeds, totals.canaries), (200, 0));
 }
 
-fn canary_plan() -> Plan {
+fn canary_plan() -> SimPlan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(5), nanos: 4 * SECOND };
-    Plan { canary: true, ..Plan::of_seed(7, limits) }
+    let mut plan = SimPlan::of_seed(7, limits);
+    plan.canary = true;
+    plan
 }
 
 #[test]
 fn shrunk_plan_is_small_and_still_fails() {
     let plan = canary_plan();
-    let failure = run(&plan, &Registers).failure.unwrap();
-    let shrunk = shrink(&plan, &Registers, |_| true).unwrap();
+    let failure = plan.run(&Registers).failure.unwrap();
+    let shrunk = plan.shrink(&Registers, |_| true).unwrap();
     assert_eq!(shrunk.failure.judge, failure.judge);
-    assert!(shrunk.plan.faults.is_empty(), "{:?}", shrunk.plan.faults);
+    assert!(shrunk.plan.actions.is_empty(), "{:?}", shrunk.plan.actions);
     assert!(shrunk.plan.calls.len() <= 1 && shrunk.plan.nodes <= 3, "{:?}", shrunk.plan);
-    assert_eq!(run(&shrunk.plan, &Registers).failure, Some(shrunk.failure));
+    assert_eq!(shrunk.plan.run(&Registers).failure, Some(shrunk.failure));
 }
 
 #[test]
 fn plan_round_trips_through_json() {
     let plan = canary_plan();
     let saved = serde_json::to_string(&plan).unwrap();
-    let parsed: Plan = serde_json::from_str(&saved).unwrap();
+    let parsed = SimPlan::from_json(&saved).unwrap();
     assert_eq!(parsed, plan);
-    assert_eq!(run(&parsed, &Registers).hash, run(&plan, &Registers).hash);
+    assert_eq!(parsed.run(&Registers).hash, plan.run(&Registers).hash);
 }
 
 /// A seed has the same hash in every build profile and on every platform. An unintended change
@@ -61,7 +63,7 @@ fn seeds_produce_the_golden_run_hashes() {
     let hashes: Vec<String> = (0..6)
         .map(|seed| {
             let limits = Limits { mode: Mode::Crash, nodes: None, nanos: 2 * SECOND };
-            format!("{:016x}", skiff_sim::SimPlan::of_seed(seed, limits).run(&Registers).hash)
+            format!("{:016x}", SimPlan::of_seed(seed, limits).run(&Registers).hash)
         })
         .collect();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/skiff-sim/tests/hashes.txt");

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use skiff_sim::{Plan, Registers, SimPlan};
+use skiff_sim::{Registers, SimPlan};
 
 #[test]
 fn regression_corpus_passes() {
@@ -12,11 +12,7 @@ fn regression_corpus_passes() {
     files.sort();
     assert!(files.len() >= 2, "{files:?}");
     for file in files {
-        let json = fs::read(&file).unwrap();
-        let plan = match serde_json::from_slice::<Plan>(&json) {
-            Ok(old) => SimPlan::from(&old),
-            Err(_) => serde_json::from_slice(&json).unwrap(),
-        };
+        let plan = SimPlan::from_json(&fs::read_to_string(&file).unwrap()).unwrap();
         let report = plan.run(&Registers);
         assert_eq!(report.failure, None, "{}", file.display());
     }

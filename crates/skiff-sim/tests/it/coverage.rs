@@ -1,8 +1,8 @@
 //! The generator combines faults, and campaigns report which features and checks they covered.
 
 use skiff_sim::{
-    Campaign, Mode, Plan, Registers,
-    plan::{Damage, Fault, SECOND},
+    Campaign, Mode, Registers, SimPlan,
+    plan::{Action, Damage, Fault, SECOND},
 };
 
 const EXTENSIONS: usize = 20;
@@ -13,14 +13,14 @@ const fn campaign(mode: Mode, seconds: u64) -> Campaign {
     Campaign { first: 0, count: Some(12), mode, nodes: Some(4), nanos, canary: false }
 }
 
-fn has(plan: &Plan, predicate: fn(&Fault) -> bool) -> bool {
-    plan.faults.iter().any(|(_, fault)| predicate(fault))
+fn has(plan: &SimPlan, predicate: fn(&Fault) -> bool) -> bool {
+    plan.actions.iter().any(|(_, action)| matches!(action, Action::Fault(it) if predicate(it)))
 }
 
 #[test]
 fn data_loss_is_combined_with_durable_state_machines_and_membership_changes() {
     let durable = |mode| {
-        let plans = (0..2_000).map(move |seed| campaign(mode, 5).plan(seed));
+        let plans = (0..2_000).map(move |seed| campaign(mode, 5).sim_plan(seed));
         plans.filter(|plan| plan.knobs.marks.is_some() && plan.knobs.snapshots.is_some())
     };
     let corruption = |fault: &Fault| matches!(fault, Fault::Damage { .. });
@@ -50,7 +50,7 @@ fn a_wiped_node_is_bootstrapped_again() {
         |fault: &Fault| matches!(fault, Fault::Damage { damage: Damage::Wipe, place: 1.., .. });
     // An initial state that is too large to keep in memory takes a different code path.
     for genesis_bytes in [None, Some(0)] {
-        let plans = (0..2_000).map(|seed| base.plan(seed));
+        let plans = (0..2_000).map(|seed| base.sim_plan(seed));
         let plans =
             plans.filter(|plan| has(plan, bootstraps) && plan.knobs.genesis_bytes == genesis_bytes);
         let mut counts = plans.map(|plan| {

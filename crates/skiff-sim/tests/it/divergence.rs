@@ -1,17 +1,17 @@
 //! A node whose state machine diverges detects this, stops and rejoins, while the others continue.
 
 use skiff_sim::{
-    Plan,
-    plan::{Fault, Knobs, SECOND, Who},
+    SimPlan,
+    plan::{Fault, SECOND, Who},
 };
 
-use crate::common::{fault_free, run_seeds};
+use crate::common::{run_seeds, with_faults};
 
 /// A cluster whose only fault is that one state machine diverges at 4 s.
-fn plan(seed: u64, who: Who, compare_every: Option<u64>) -> Plan {
-    let fault_free = fault_free(seed, 3);
-    let knobs = Knobs { compare_every, ..fault_free.knobs };
-    Plan { knobs, faults: vec![(4 * SECOND, Fault::Slip { who })], ..fault_free }
+fn plan(seed: u64, who: Who, compare_every: Option<u64>) -> SimPlan {
+    let mut plan = with_faults(seed, 3, [(4 * SECOND, Fault::Slip { who })]);
+    plan.knobs.compare_every = compare_every;
+    plan
 }
 
 #[test]

@@ -1,18 +1,19 @@
 //! Full disks, which nodes detect before a write fails.
 
 use skiff_sim::{
-    Plan, Reached,
-    plan::{Fault, Knobs, SECOND, Who},
+    Reached, SimPlan,
+    plan::{Fault, SECOND, Who},
 };
 
-use crate::common::{fault_free, run_seeds};
+use crate::common::{run_seeds, with_faults};
 
 /// A cluster whose only fault is one full disk, from 3 s to 7 s.
-fn plan(seed: u64, nodes: usize, who: Who, segment_bytes: u64) -> Plan {
-    let fault_free = fault_free(seed, nodes);
-    let knobs = Knobs { segment_bytes, reserve_bytes: Some(0), ..fault_free.knobs };
-    let faults = vec![(3 * SECOND, Fault::FullDisk { who, nanos: 4 * SECOND })];
-    Plan { knobs, faults, ..fault_free }
+fn plan(seed: u64, nodes: usize, who: Who, segment_bytes: u64) -> SimPlan {
+    let full = Fault::FullDisk { who, nanos: 4 * SECOND };
+    let mut plan = with_faults(seed, nodes, [(3 * SECOND, full)]);
+    plan.knobs.segment_bytes = segment_bytes;
+    plan.knobs.reserve_bytes = Some(0);
+    plan
 }
 
 /// The number of elected leaders, excluding the leadership transfer that ends each run.
@@ -26,8 +27,9 @@ const fn elected(reached: &Reached) -> u64 {
 fn leader_keeps_leadership_when_all_disks_fill_and_resumes_afterwards() {
     let (runs, reached) = run_seeds(32, |seed| {
         let mut plan = plan(seed, 3, Who::Node(0), 2 << 20);
-        let full = |who| (3 * SECOND, Fault::FullDisk { who, nanos: 4 * SECOND });
-        plan.faults.extend([full(Who::Node(1)), full(Who::Node(2))]);
+        for node in [1, 2] {
+            plan.add(3 * SECOND, Fault::FullDisk { who: Who::Node(node), nanos: 4 * SECOND });
+        }
         plan
     });
     // The first node to notice may transfer leadership to one that has not noticed yet.

@@ -1,20 +1,22 @@
 //! Nodes without join addresses, which become members only when an operator invites them.
 
 use skiff_sim::{
-    Limits, Mode, Plan,
-    plan::{Fault, MS, SECOND, Who},
+    Limits, Mode, SimPlan,
+    plan::{Action, Fault, MS, SECOND, Who},
 };
 
 use crate::common::{fault_free, run_seeds};
 
 /// A node is removed and reset, then invited as a voter, as a learner, or not at all.
-fn remove_then_invite(seed: u64, voter: Option<bool>) -> Plan {
+fn remove_then_invite(seed: u64, voter: Option<bool>) -> SimPlan {
     let mut plan = fault_free(seed, 3);
     let asked = Who::Node(0);
     let who = Who::Node(1);
     plan.knobs.invited = true;
-    plan.faults.push((2 * SECOND, Fault::Remove { asked, who, stays: SECOND }));
-    plan.faults.extend(voter.map(|voter| (5 * SECOND, Fault::Invite { asked, who, voter })));
+    plan.add(2 * SECOND, Fault::Remove { asked, who, stays: SECOND });
+    if let Some(voter) = voter {
+        plan.add(5 * SECOND, Fault::Invite { asked, who, voter });
+    }
     plan
 }
 
@@ -29,27 +31,28 @@ fn waiting_node_joins_only_when_invited_and_in_the_invited_role() {
 }
 
 /// Adds removals to a random plan, each followed by invitations regardless of the node's state.
-fn with_random_faults(seed: u64) -> Plan {
+fn with_random_faults(seed: u64) -> SimPlan {
     let limits = Limits { mode: Mode::Crash, nodes: Some(5), nanos: 10 * SECOND };
-    let mut plan = Plan::of_seed(seed, limits);
+    let mut plan = SimPlan::of_seed(seed, limits);
     let mut random = fastrand::Rng::with_seed(seed);
     plan.knobs.invited = true;
-    // These faults can make a node need join addresses: to rejoin, or because all of its known
-    // peers have moved too.
-    plan.faults.retain(|(_, fault)| {
-        !matches!(fault, Fault::Damage { .. } | Fault::Slip { .. } | Fault::Move { .. })
+    plan.actions.retain(|(_, action)| match action {
+        // These faults can make a node need join addresses: to rejoin, or because all of its known
+        // peers have moved too.
+        Action::Fault(Fault::Damage { .. } | Fault::Slip { .. } | Fault::Move { .. }) => false,
+        Action::Fault(_) | Action::StallMachine { .. } | Action::Demote { .. } => true,
+        // The generator has chosen the other actions for a plan without the removals below.
+        _ => false,
     });
     for since in [2 * SECOND, 4 * SECOND, 6 * SECOND] {
         let who = Who::Node(random.usize(..5));
-        plan.faults.push((since, Fault::Remove { asked: Who::Leader, who, stays: 500 * MS }));
+        plan.add(since, Fault::Remove { asked: Who::Leader, who, stays: 500 * MS });
         for _ in 0..4 {
             let asked = Who::Node(random.usize(..5));
             let voter = random.bool();
-            plan.faults
-                .push((since + random.u64(..3 * SECOND), Fault::Invite { asked, who, voter }));
+            plan.add(since + random.u64(..3 * SECOND), Fault::Invite { asked, who, voter });
         }
     }
-    plan.faults.sort_by_key(|(at, _)| *at);
     plan
 }
 

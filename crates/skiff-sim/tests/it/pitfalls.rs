@@ -2,14 +2,14 @@
 //! checkers verify safety; the assertions on counters show that the intended situation occurred.
 
 use skiff_sim::{
-    Mode, Plan,
+    Mode,
     plan::{
-        ClockKnobs, Cut, Damage, Fault, Forming, Knobs, MS, PlannedSession, Point, SECOND,
-        SessionCall, Who,
+        ClockKnobs, Cut, Damage, Fault, Forming, MS, PlannedSession, Point, SECOND, SessionCall,
+        Who,
     },
 };
 
-use crate::common::{fault_free, run_seeds};
+use crate::common::{fault_free, run_seeds, with_faults};
 
 const FOREVER: u64 = 60 * SECOND;
 
@@ -18,7 +18,7 @@ const FOREVER: u64 = 60 * SECOND;
 fn stalled_disk_deposes_leader() {
     let (runs, reached) = run_seeds(16, |seed| {
         let stalls = Fault::SlowDisk { who: Who::Leader, each: FOREVER, nanos: 6 * SECOND };
-        Plan { faults: vec![(3 * SECOND, stalls)], ..fault_free(seed, 3) }
+        with_faults(seed, 3, [(3 * SECOND, stalls)])
     });
     assert!(reached.leaders_elected >= 2 * runs, "no new leader: {reached:?}");
     assert!(reached.commands_answered > runs * 250, "too few commands: {reached:?}");
@@ -29,13 +29,14 @@ fn stalled_disk_deposes_leader() {
 fn write_error_deposes_leader() {
     let (runs, full) = run_seeds(16, |seed| {
         let full = Fault::FullDisk { who: Who::Leader, nanos: 4 * SECOND };
-        let knobs = Knobs { segment_bytes: 4 << 10, ..fault_free(seed, 3).knobs };
-        Plan { faults: vec![(3 * SECOND, full)], knobs, ..fault_free(seed, 3) }
+        let mut plan = with_faults(seed, 3, [(3 * SECOND, full)]);
+        plan.knobs.segment_bytes = 4 << 10;
+        plan
     });
     assert!(full.full_disks > 0 && full.leaders_elected >= 2 * runs, "{full:?}");
     let (runs, fails) = run_seeds(16, |seed| {
         let fails = Fault::FailSync { who: Who::Leader, nth: 1 };
-        Plan { faults: vec![(3 * SECOND, fails)], ..fault_free(seed, 3) }
+        with_faults(seed, 3, [(3 * SECOND, fails)])
     });
     assert_eq!(fails.failed_syncs, runs, "expected one failed sync per run: {fails:?}");
     assert!(fails.leaders_elected >= 2 * runs, "{fails:?}");
@@ -51,8 +52,8 @@ fn lost_tail_plus_laggard() {
         };
         let crash = Fault::Crash { who: Who::Node(2), power: true, down: 100 * MS };
         // The majority side is first nodes 0, 1 and 2, then nodes 2, 3 and 4.
-        let faults = vec![cut(2 * SECOND, 0b11000), (5 * SECOND, crash), cut(5 * SECOND, 0b00011)];
-        Plan { faults, ..fault_free(seed, 5) }
+        let faults = [cut(2 * SECOND, 0b11000), (5 * SECOND, crash), cut(5 * SECOND, 0b00011)];
+        with_faults(seed, 5, faults)
     });
     assert_eq!((reached.power_cuts >= runs, reached.cuts), (true, 2 * runs), "{reached:?}");
     assert!(reached.leaders_under_partition >= runs, "{reached:?}");
@@ -70,8 +71,10 @@ fn wiped_voter_no_vote() {
         };
         let crash = Fault::Crash { who: Who::Leader, power: true, down: 4 * SECOND };
         let cut = Fault::Cut { cut: Cut::Isolate(Who::Node(2)), reset: true, nanos: SECOND };
-        let faults = vec![(3 * SECOND, cut), (4 * SECOND, wipe), (4 * SECOND, crash)];
-        Plan { mode: Mode::Recoverable, faults, ..fault_free(seed, 3) }
+        let faults = [(3 * SECOND, cut), (4 * SECOND, wipe), (4 * SECOND, crash)];
+        let mut plan = with_faults(seed, 3, faults);
+        plan.mode = Mode::Recoverable;
+        plan
     });
     assert_eq!(reached.damages, runs, "{reached:?}");
 }
@@ -83,7 +86,9 @@ fn founder_killed_early() {
         let after = u32::try_from(seed / 2).unwrap();
         let who = Who::Node(usize::from(seed % 2 == 1));
         let crash = Fault::CrashAt { who, point: Point::AfterJob, after, down: SECOND };
-        Plan { faults: vec![(0, crash)], nanos: 3 * SECOND, ..fault_free(seed, 3) }
+        let mut plan = with_faults(seed, 3, [(0, crash)]);
+        plan.nanos = 3 * SECOND;
+        plan
     });
     assert_eq!((reached.power_cuts >= runs, reached.healed), (true, runs), "{reached:?}");
     assert!(reached.formed_after_crash > runs / 3, "{reached:?}");
@@ -95,8 +100,9 @@ fn staged_joins() {
     let (runs, reached) = run_seeds(20, |seed| {
         let crash = Fault::Crash { who: Who::Node(2), power: true, down: 500 * MS };
         let cut = Fault::Cut { cut: Cut::Split(0b0011), reset: false, nanos: SECOND };
-        let knobs = Knobs { forming: Forming::Joins, ..fault_free(seed, 4).knobs };
-        Plan { faults: vec![(200 * MS, cut), (900 * MS, crash)], knobs, ..fault_free(seed, 4) }
+        let mut plan = with_faults(seed, 4, [(200 * MS, cut), (900 * MS, crash)]);
+        plan.knobs.forming = Forming::Joins;
+        plan
     });
     assert_eq!(reached.formed_by_joins, runs, "{reached:?}");
 }
@@ -116,8 +122,10 @@ fn two_of_three_wiped() {
         let who = Who::Node(kept);
         let down = seed % 3 * 4 * SECOND;
         let third = Fault::Crash { who, power: true, down };
-        let faults = vec![(3 * SECOND, third), wipe((kept + 1) % 3), wipe((kept + 2) % 3)];
-        Plan { mode: Mode::Unlimited, faults, ..fault_free(seed, 3) }
+        let faults = [(3 * SECOND, third), wipe((kept + 1) % 3), wipe((kept + 2) % 3)];
+        let mut plan = with_faults(seed, 3, faults);
+        plan.mode = Mode::Unlimited;
+        plan
     });
     assert_eq!(reached.damages, 2 * runs, "{reached:?}");
     assert_eq!(reached.clusters_formed, runs, "expected one bootstrap per run: {reached:?}");
@@ -132,8 +140,10 @@ fn rolled_back_directory() {
             let damage = Damage::RollBack;
             (at, Fault::Damage { who, damage, place: 0, down: 300 * MS })
         };
-        let faults = vec![roll_back(3 * SECOND), roll_back(6 * SECOND)];
-        Plan { mode: Mode::Unlimited, faults, ..fault_free(seed, 3) }
+        let faults = [roll_back(3 * SECOND), roll_back(6 * SECOND)];
+        let mut plan = with_faults(seed, 3, faults);
+        plan.mode = Mode::Unlimited;
+        plan
     });
     assert_eq!(reached.damages, 2 * runs, "{reached:?}");
 }
@@ -147,8 +157,10 @@ fn vote_inside_the_hole() {
             Fault::Damage { who: Who::Node(1), damage, place: seed * 7_919 + 3, down: 200 * MS };
         let crash_leader = Fault::Crash { who: Who::Leader, power: true, down: SECOND };
         let faults =
-            vec![(2 * SECOND, crash_leader), (4 * SECOND, corrupt), (4 * SECOND, crash_leader)];
-        Plan { mode: Mode::Recoverable, faults, ..fault_free(seed, 3) }
+            [(2 * SECOND, crash_leader), (4 * SECOND, corrupt), (4 * SECOND, crash_leader)];
+        let mut plan = with_faults(seed, 3, faults);
+        plan.mode = Mode::Recoverable;
+        plan
     });
     assert!(reached.damages > runs / 4 && reached.damage_found > 0, "{reached:?}");
 }
@@ -165,8 +177,10 @@ fn two_holes_third_down() {
         let third = Fault::Crash { who: Who::Node(0), power: true, down: 3 * SECOND };
         let one = seed * 7_919 + 1;
         let other = seed * 104_729 + 2;
-        let faults = vec![(5 * SECOND, third), corrupt(1, one), corrupt(2, other)];
-        Plan { mode: Mode::Unlimited, faults, ..fault_free(seed, 3) }
+        let faults = [(5 * SECOND, third), corrupt(1, one), corrupt(2, other)];
+        let mut plan = with_faults(seed, 3, faults);
+        plan.mode = Mode::Unlimited;
+        plan
     });
     assert!(reached.damage_found > 0 && reached.mends > 0, "{reached:?}");
     assert_eq!(reached.clusters_formed, runs, "expected one bootstrap per run: {reached:?}");
@@ -176,8 +190,11 @@ fn two_holes_third_down() {
 #[test]
 fn all_disks_slow() {
     let (runs, reached) = run_seeds(16, |seed| {
-        let knobs = Knobs { disk_min: 360 * MS, disk_max: 360 * MS, ..fault_free(seed, 3).knobs };
-        Plan { knobs, nanos: 30 * SECOND, ..fault_free(seed, 3) }
+        let mut plan = fault_free(seed, 3);
+        plan.knobs.disk_min = 360 * MS;
+        plan.knobs.disk_max = 360 * MS;
+        plan.nanos = 30 * SECOND;
+        plan
     });
     // Excludes the requested leadership transfer that ends each run.
     let elected = reached.leaders_elected - reached.transfers_done;
@@ -192,7 +209,7 @@ fn bridge_node_stays_loyal() {
         let old = usize::try_from(seed % 5).unwrap();
         let cut = Cut::Bridge { node: (old + 1) % 5, sides: 1 << old };
         let cut = Fault::Cut { cut, reset: false, nanos: 4 * SECOND };
-        Plan { faults: vec![(3 * SECOND, cut)], ..fault_free(seed / 5, 5) }
+        with_faults(seed / 5, 5, [(3 * SECOND, cut)])
     });
     assert!(reached.leaders_under_partition >= runs / 5, "{reached:?}");
     assert!(reached.commands_answered > runs * 350, "the outage was too long: {reached:?}");
@@ -210,13 +227,15 @@ fn vote_on_disk_before_reply() {
             (at, Fault::CrashAt { who, point, after, down: 50 * MS })
         };
         let crash_leader = Fault::Crash { who: Who::Leader, power: false, down: SECOND };
-        let faults = vec![
+        let faults = [
             (3 * SECOND, crash_leader),
             cut(3 * SECOND, 0, seed),
             cut(3 * SECOND, 1, seed * 2),
             cut(3 * SECOND, 2, seed * 3),
         ];
-        Plan { faults, nanos: 5 * SECOND, ..fault_free(seed, 3) }
+        let mut plan = with_faults(seed, 3, faults);
+        plan.nanos = 5 * SECOND;
+        plan
     });
     assert!(reached.crashes_after_send >= 2 * runs, "{reached:?}");
 }
@@ -227,12 +246,11 @@ fn lagging_load_never_delays_votes() {
     let (runs, reached) = run_seeds(16, |seed| {
         let crash_follower = Fault::Crash { who: Who::Follower(0), power: true, down: 3 * SECOND };
         let crash_leader = Fault::Crash { who: Who::Leader, power: true, down: SECOND };
-        let knobs = Knobs { cache_bytes: 1, append_bytes: 200, ..fault_free(seed, 3).knobs };
-        Plan {
-            faults: vec![(2 * SECOND, crash_follower), (5_050 * MS, crash_leader)],
-            knobs,
-            ..fault_free(seed, 3)
-        }
+        let mut plan =
+            with_faults(seed, 3, [(2 * SECOND, crash_follower), (5_050 * MS, crash_leader)]);
+        plan.knobs.cache_bytes = 1;
+        plan.knobs.append_bytes = 200;
+        plan
     });
     assert!(reached.loads > 0 && reached.leaders_elected >= 2 * runs, "{reached:?}");
 }
@@ -261,10 +279,10 @@ fn clock_of_a_new_leader() {
     let (runs, reached) = run_seeds(16, |seed| {
         let crash = |at| (at, Fault::Crash { who: Who::Leader, power: false, down: 500 * MS });
         let clocks = [0, 3600, 7200].map(|s| ClockKnobs { offset: (s + 1) * SECOND, drift: 0 });
-        let fault_free = fault_free(seed, 3);
-        let knobs = Knobs { clocks: clocks.to_vec(), ..fault_free.knobs };
-        let faults = (3..9).map(|second| crash(second * SECOND)).collect();
-        Plan { sessions: session_clients(seed, 60 * SECOND), knobs, faults, ..fault_free }
+        let mut plan = with_faults(seed, 3, (3..9).map(|second| crash(second * SECOND)));
+        plan.knobs.clocks = clocks.to_vec();
+        plan.sessions = session_clients(seed, 60 * SECOND);
+        plan
     });
     assert!(reached.leaders_elected >= 3 * runs, "{reached:?}");
     // The third client uses single-command sessions, which are not counted.
@@ -279,12 +297,11 @@ fn clock_of_a_new_leader() {
 fn dedup_outlives_retries() {
     let (runs, reached) = run_seeds(32, |seed| {
         let crash = |at| (at, Fault::Crash { who: Who::Leader, power: false, down: 500 * MS });
-        let fault_free = fault_free(seed, 3);
-        let knobs = Knobs { machine_max: 100 * MS, ..fault_free.knobs };
-        let faults = (2..5).map(|nth| crash(nth * 2 * SECOND)).collect();
-        let sessions = session_clients(seed, 120 * MS);
-        let calls = Vec::new();
-        Plan { sessions, calls, knobs, faults, ..fault_free }
+        let mut plan = with_faults(seed, 3, (2..5).map(|nth| crash(nth * 2 * SECOND)));
+        plan.knobs.machine_max = 100 * MS;
+        plan.sessions = session_clients(seed, 120 * MS);
+        plan.calls.clear();
+        plan
     });
     assert!(reached.session_commands > runs, "{reached:?}");
     assert!(reached.retries_answered > 0, "{reached:?}");

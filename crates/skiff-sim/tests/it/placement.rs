@@ -3,7 +3,6 @@
 use skiff_sim::{
     Registers,
     plan::{Fault, Feature, MS, SECOND},
-    run_with_trace,
 };
 
 use crate::common::fault_free;
@@ -16,12 +15,12 @@ fn transfers(each: u64) -> (usize, usize) {
     let mut after = 0;
     for seed in 0..3 {
         let mut plan = fault_free(seed, 3);
-        plan.knobs = plan.knobs.with(Feature::Priorities);
-        plan.faults = vec![(500 * MS, Fault::SlowDisks { each, nanos: 10 * SECOND })];
+        plan.features.insert(Feature::Priorities);
+        plan.add(500 * MS, Fault::SlowDisks { each, nanos: 10 * SECOND });
         let mut is_slow = true;
         let mut is_requested = false;
         let mut is_placed_late = false;
-        let report = run_with_trace(&plan, &Registers, &mut |line| {
+        let report = plan.run_with_trace(&Registers, &mut |line| {
             is_slow &= !line.contains("fault phase ends");
             // Every run ends with a manual transfer.
             is_requested |= line.contains("receives request") && line.contains("Transfer(");

@@ -1,14 +1,13 @@
-//! A saved simulator plan with each of the special values that `Plan` lists.
+//! A saved simulator plan in the packed format, with each of its special values.
 
 use std::fs;
 
-use skiff::{At, LogTime, Raw, StateMachine as _};
 use skiff_sim::{
-    Plan, Registers, Workload as _,
-    plan::{Ailment, Fault, Feature, Knobs, MS, Mode, PlannedCall, SECOND, Who},
+    Registers, SimPlan,
+    plan::{CommandKind, Feature, MS},
 };
 
-use super::{fixture, later_releases, write::output};
+use super::{fixture, later_releases};
 
 const FEATURES: [Feature; 5] = [
     Feature::Staleness,
@@ -21,16 +20,17 @@ const FEATURES: [Feature; 5] = [
 /// The trace of a run changes with the protocol, so only the effects of the values are compared.
 #[test]
 fn a_saved_plan_passes_and_keeps_its_meaning() {
-    for release in later_releases() {
-        let plan: Plan =
-            serde_json::from_slice(&fs::read(fixture(release, "plan.json")).unwrap()).unwrap();
-        assert!(FEATURES.iter().all(|feature| plan.knobs.has(*feature)));
-        let mut cells = Registers.machine();
-        cells.apply(Raw(Registers.command(plan.calls[5].seed)), At::default());
-        assert_eq!(cells.timer().unwrap().0, LogTime(200 * MS));
+    // Releases after 0.1.3 do not write this format.
+    let files = later_releases().map(|release| fixture(release, "plan.json"));
+    let files: Vec<_> = files.filter(|file| file.exists()).collect();
+    assert!(files.len() >= 3, "{files:?}");
+    for file in files {
+        let plan = SimPlan::from_json(&fs::read_to_string(file).unwrap()).unwrap();
+        assert_eq!(plan.features, FEATURES.into());
+        assert_eq!(plan.calls[5].kind, CommandKind::Timer { delay: 200 * MS, times: 3 });
 
         let mut trace = String::new();
-        let report = skiff_sim::run_with_trace(&plan, &Registers, &mut |line| trace.push_str(line));
+        let report = plan.run_with_trace(&Registers, &mut |line| trace.push_str(line));
         assert_eq!(report.failure, None);
         for effect in [
             "receives ordered request",
@@ -46,36 +46,4 @@ fn a_saved_plan_passes_and_keeps_its_meaning() {
             assert!(trace.contains(effect), "the trace lacks `{effect}`");
         }
     }
-}
-
-#[test]
-#[ignore = "run by compat/write-fixtures"]
-fn write_fixture() {
-    let knobs = Knobs { forward: true, machine_max: 100_001, ..Knobs::plain(3) };
-    // Three firings, each after 200 ms.
-    let timer = 0x71_3e12 << 40 | 3 << 36 | 200 << 24;
-    let calls =
-        [(0, false, 1), (1, false, 2), (2, true, 2), (3, true, 4), (4, true, 6), (timer, false, 0)];
-    let calls = calls.into_iter().zip(10..).map(|((seed, read, digit), step)| PlannedCall {
-        at: step * 200 * MS,
-        seed,
-        read,
-        patience: 2 * SECOND + digit,
-    });
-    let plan = Plan {
-        seed: 1,
-        mode: Mode::Crash,
-        nodes: 3,
-        nanos: 6 * SECOND,
-        knobs: FEATURES.into_iter().fold(knobs, Knobs::with),
-        faults: vec![
-            (3 * SECOND, Fault::SlowDisk { who: Who::Leader, each: 0, nanos: 1500 * MS }),
-            (5 * SECOND, Fault::Remove { asked: Who::Leader, who: Who::Node(2), stays: 0 }),
-        ],
-        calls: calls.collect(),
-        sessions: Vec::new(),
-        ailment: Ailment::None,
-        canary: false,
-    };
-    fs::write(output("plan.json"), serde_json::to_string_pretty(&plan).unwrap() + "\n").unwrap();
 }

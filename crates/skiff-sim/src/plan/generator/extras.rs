@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl SimPlan {
-    /// Draws the stall timeout and the commit interval from the seed.
+    /// Draws the stall timeout and the commit interval from the seed. A saved plan in the packed
+    /// format gets its values here too, so a change alters the meaning of those files.
     pub(crate) fn sample_policy(&mut self) {
         let random = &mut stream(self.seed, 40);
         self.stall_timeout = Some(pick(random, &[100 * MS, 400 * MS, SECOND]));
