@@ -1,15 +1,12 @@
 //! Runs many seeds in parallel. Each run is single-threaded and determined by its seed alone.
 
-use serde::Serialize;
-
 use crate::{
-    coverage::Coverage,
     failure::Failure,
     parallel,
     plan::{Limits, Mode, SimPlan},
     random::mix,
-    reached::Reached,
     report::Report,
+    totals::{Failed, Totals},
     workload::Workload,
     world::World,
 };
@@ -35,36 +32,6 @@ pub struct Campaign {
     /// Tests the checkers: in one seed in a hundred, disks report writes as durable without
     /// performing them. Those seeds must fail.
     pub canary: bool,
-}
-
-/// A seed that failed.
-#[derive(Clone, Debug, Serialize)]
-pub struct Failed {
-    /// The seed.
-    pub seed: u64,
-    /// The seed's fault mode.
-    pub mode: Mode,
-    /// The failure that a checker reported.
-    pub failure: Failure,
-    /// Whether the seed was a canary, and so was expected to fail.
-    pub canary: bool,
-}
-
-/// The accumulated results of a campaign.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Totals {
-    /// The number of seeds run.
-    pub seeds: u64,
-    /// The number of canary seeds, which are expected to fail.
-    pub canaries: u64,
-    /// The number of simulated events.
-    pub events: u64,
-    /// The total simulated time, in nanoseconds.
-    pub simulated: u64,
-    /// The seeds that failed.
-    pub failed: Vec<Failed>,
-    /// How often each notable state was reached.
-    pub reached: Reached,
 }
 
 impl Campaign {
@@ -94,35 +61,21 @@ impl Campaign {
         threads: usize,
         proceed: impl Fn(&Totals) -> bool + Sync,
     ) -> Totals {
-        self.run_with_coverage(workload, threads, proceed).0
-    }
-
-    /// Like [`run`](Self::run), and also returns how many runs had relaxed checks.
-    pub fn run_with_coverage<W: Workload + Sync>(
-        &self,
-        workload: &W,
-        threads: usize,
-        proceed: impl Fn(&Totals) -> bool + Sync,
-    ) -> (Totals, Coverage) {
         let mut totals = Totals::default();
-        let mut coverage = Coverage::default();
-        let run = |number| {
-            let plan = self.sim_plan(self.first + number);
-            (run_and_recheck(&plan, workload), plan)
-        };
+        let run = |number| run_and_recheck(&self.sim_plan(self.first + number), workload);
         let numbers = 0..self.count.unwrap_or(u64::MAX);
-        parallel::for_each(threads, numbers, run, |((report, covered), plan)| {
-            coverage.add(&covered);
-            totals.add(&plan, report);
+        parallel::for_each(threads, numbers, run, |of_seed| {
+            totals.add(of_seed);
             proceed(&totals)
         });
         totals.failed.sort_by_key(|failed| failed.seed);
-        (totals, coverage)
+        totals
     }
 }
 
-/// Runs a plan. Reruns a sample of the passing seeds to check that they are deterministic.
-fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> (Report, Coverage) {
+/// Runs a plan, and returns the totals of that one seed. Reruns a sample of the passing seeds to
+/// check that they are deterministic.
+fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> Totals {
     let (mut report, coverage) = World::new(plan, workload, None).run();
     if plan.seed.is_multiple_of(RERUN_INTERVAL) && report.failure.is_none() {
         let again = plan.run(workload);
@@ -136,28 +89,8 @@ fn run_and_recheck<W: Workload>(plan: &SimPlan, workload: &W) -> (Report, Covera
             report.failure = Some(Failure { judge, text, at });
         }
     }
-    (report, coverage)
-}
-
-impl Totals {
-    fn add(&mut self, plan: &SimPlan, report: Report) {
-        self.seeds += 1;
-        self.canaries += u64::from(plan.canary);
-        self.events += report.events;
-        self.simulated += report.simulated;
-        self.reached.add(&report.reached);
-        if let Some(failure) = report.failure {
-            let seed = plan.seed;
-            let mode = plan.mode;
-            let canary = plan.canary;
-            self.failed.push(Failed { seed, mode, failure, canary });
-        }
-    }
-
-    /// Returns the failures of non-canary seeds, and the number of canaries that went undetected.
-    #[must_use]
-    pub fn unexpected(&self) -> (Vec<&Failed>, u64) {
-        let seen = self.failed.iter().filter(|failed| failed.canary).count() as u64;
-        (self.failed.iter().filter(|failed| !failed.canary).collect(), self.canaries - seen)
-    }
+    let Report { failure, events, simulated, reached, .. } = report;
+    let SimPlan { seed, mode, canary, .. } = *plan;
+    let failed = Vec::from_iter(failure.map(|failure| Failed { seed, mode, failure, canary }));
+    Totals { seeds: 1, canaries: u64::from(canary), events, simulated, failed, reached, ..coverage }
 }

@@ -41,9 +41,10 @@ pub use self::{
     rng::Rng,
 };
 use crate::{
-    campaign::{Campaign, Totals},
+    campaign::Campaign,
     plan::{Mode, SECOND},
     random::stream,
+    totals::Totals,
     workload::Workload,
 };
 

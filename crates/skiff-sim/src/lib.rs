@@ -16,7 +16,6 @@
 mod campaign;
 mod check;
 mod checker;
-mod coverage;
 pub mod crash_points;
 mod erased;
 pub mod explore;
@@ -34,12 +33,12 @@ mod reached;
 mod registers;
 mod report;
 mod shrink;
+mod totals;
 mod workload;
 mod world;
 
-pub use campaign::{Campaign, Failed, Totals};
+pub use campaign::Campaign;
 pub use check::{Cause, Check, Finding, Rng};
-pub use coverage::Coverage;
 pub use failure::Failure;
 pub use part::{InvalidPart, Part};
 pub use plan::{Limits, Mode, SimPlan};
@@ -47,4 +46,5 @@ pub use reached::Reached;
 pub use registers::{Cells, Registers};
 pub use report::Report;
 pub use shrink::Shrunk;
+pub use totals::{Failed, Totals};
 pub use workload::{Operation, Workload};

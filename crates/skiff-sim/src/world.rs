@@ -67,12 +67,12 @@ use self::{
 };
 pub(crate) use self::{liveness::REPLACE_TIMEOUT, trace::Tracer};
 use crate::{
-    coverage::Coverage,
     erased::AnyWorkload,
     failure::panic_message,
     plan::{Feature, MS, SimPlan},
     power_cut::{CrashRanges, DiskAtCut, PowerCut},
     report::Report,
+    totals::Totals,
     workload::Workload,
 };
 
@@ -109,15 +109,16 @@ impl<'w> World<'w> {
         Self { cluster, clients, faults, liveness: None, events: 0 }
     }
 
-    /// Runs the plan to its end or to the first failure.
-    pub(crate) fn run(&mut self) -> (Report, Coverage) {
+    /// Runs the plan to its end or to the first failure. The totals have only their
+    /// [coverage](Totals::coverage) filled in.
+    pub(crate) fn run(&mut self) -> (Report, Totals) {
         // A panic is a failure. Only counters are read afterwards, so unwinding is safe.
         let result = catch_unwind(AssertUnwindSafe(|| self.run_events()));
         let cx = &self.cluster.cx;
         let result = cx.check("no_panic", result.map_err(|panic| panic_message(panic.as_ref())));
         let failure = result.and_then(|result| result).err();
         let mut reached = cx.reached;
-        let mut coverage = cx.coverage;
+        let mut coverage = cx.coverage.clone();
         let messages = cx.network.counters();
         reached.messages_lost = messages.lost;
         reached.messages_doubled = messages.duplicated;

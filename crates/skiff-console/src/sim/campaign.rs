@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use comfy_table::{CellAlignment, Table, presets};
-use serde::Serialize;
-use skiff_sim::{Coverage, Reached, Registers, Totals};
+use serde::{Serialize, Serializer};
+use skiff_sim::{Reached, Registers, Totals};
 
 use super::{
     Failure,
@@ -20,8 +20,8 @@ const MAX_REPORTED_FAILURES: usize = 10;
 #[derive(Serialize)]
 struct Summary<'t> {
     seeds: u64,
-    #[serde(flatten)]
-    coverage: Coverage,
+    #[serde(flatten, serialize_with = "serialize_coverage")]
+    coverage: &'t Totals,
     events: u64,
     /// Per thread.
     events_per_second: f64,
@@ -48,15 +48,15 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
         !stop() && limit.is_none_or(|limit| started.elapsed() < limit)
     };
     let jobs = args.threads();
-    let (totals, coverage) = campaign.run_with_coverage(&Registers, jobs, should_continue);
+    let totals = campaign.run(&Registers, jobs, should_continue);
     progress.end();
     let seconds = started.elapsed().as_secs_f64();
     report_failures(args, &totals)?;
-    let unreached = unreached(&totals, coverage);
+    let unreached = unreached(&totals);
     if args.json {
-        output::json(&summary(&totals, coverage, seconds, jobs))?;
+        output::json(&summary(&totals, seconds, jobs))?;
     } else {
-        print_summary(&totals, coverage, seconds, jobs);
+        print_summary(&totals, seconds, jobs);
     }
     let (unexpected, missed) = totals.unexpected();
     if !unexpected.is_empty() || missed > 0 {
@@ -76,38 +76,38 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
 }
 
 /// Each tracked state, and how often it was reached.
-fn states(totals: &Totals, coverage: Coverage) -> impl Iterator<Item = (&'static str, u64)> {
+fn states(totals: &Totals) -> impl Iterator<Item = (&'static str, u64)> {
     totals.reached.rows().into_iter().map(|(_, label, count)| (label, count)).chain([
-        ("pages destroyed by power cuts", coverage.pages_destroyed),
-        ("corruptions of the last batch", coverage.tails_corrupted),
-        ("repeated corruptions of one disk", coverage.repeated_corruptions),
-        ("bootstraps after a wipe", coverage.bootstraps_after_wipe),
-        ("ordered commands", coverage.ordered_commands),
-        ("pipelined ordered commands", coverage.ordered_pipelined),
-        ("forwarded ordered commands", coverage.ordered_forwarded),
-        ("bulk requests", coverage.bulk_requests),
-        ("stalled state machines", coverage.machines_stalled),
-        ("transfers by a stalled leader", coverage.stall_transfers),
-        ("stalls of all state machines", coverage.stalls_of_all),
-        ("delayed commit indexes", coverage.commits_delayed),
-        ("reads served from a lease", coverage.lease_reads),
-        ("bounded-staleness reads served locally", coverage.stale_reads),
-        ("reads of at least a given index", coverage.reads_at_least),
-        ("indexed commands", coverage.indexed_commands),
-        ("forwarded indexed commands", coverage.indexed_forwarded),
-        ("timers fired", coverage.timers_fired),
-        ("timers that survived a restart of all nodes", coverage.timer_trials),
-        ("restrictions that a driver reported", coverage.restrictions),
-        ("applied batches that were reported late", coverage.batches_delayed),
-        ("voters demoted", coverage.demotions),
-        ("leaders demoted", coverage.leader_demotions),
-        ("leaders placed by priority", coverage.leaders_placed),
-        ("choices of a successor checked", coverage.succession_trials),
+        ("pages destroyed by power cuts", totals.pages_destroyed),
+        ("corruptions of the last batch", totals.tails_corrupted),
+        ("repeated corruptions of one disk", totals.repeated_corruptions),
+        ("bootstraps after a wipe", totals.bootstraps_after_wipe),
+        ("ordered commands", totals.ordered_commands),
+        ("pipelined ordered commands", totals.ordered_pipelined),
+        ("forwarded ordered commands", totals.ordered_forwarded),
+        ("bulk requests", totals.bulk_requests),
+        ("stalled state machines", totals.machines_stalled),
+        ("transfers by a stalled leader", totals.stall_transfers),
+        ("stalls of all state machines", totals.stalls_of_all),
+        ("delayed commit indexes", totals.commits_delayed),
+        ("reads served from a lease", totals.lease_reads),
+        ("bounded-staleness reads served locally", totals.stale_reads),
+        ("reads of at least a given index", totals.reads_at_least),
+        ("indexed commands", totals.indexed_commands),
+        ("forwarded indexed commands", totals.indexed_forwarded),
+        ("timers fired", totals.timers_fired),
+        ("timers that survived a restart of all nodes", totals.timer_trials),
+        ("restrictions that a driver reported", totals.restrictions),
+        ("applied batches that were reported late", totals.batches_delayed),
+        ("voters demoted", totals.demotions),
+        ("leaders demoted", totals.leader_demotions),
+        ("leaders placed by priority", totals.leaders_placed),
+        ("choices of a successor checked", totals.succession_trials),
     ])
 }
 
-fn unreached(totals: &Totals, coverage: Coverage) -> Vec<&'static str> {
-    states(totals, coverage).filter(|(_, count)| *count == 0).map(|(label, _)| label).collect()
+fn unreached(totals: &Totals) -> Vec<&'static str> {
+    states(totals).filter(|(_, count)| *count == 0).map(|(label, _)| label).collect()
 }
 
 fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
@@ -131,11 +131,11 @@ fn report_failures(args: &Sim, totals: &Totals) -> Result<(), Failure> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "only for display")]
-fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Summary<'_> {
+fn summary(totals: &Totals, seconds: f64, jobs: usize) -> Summary<'_> {
     let (unexpected, missed) = totals.unexpected();
     Summary {
         seeds: totals.seeds,
-        coverage,
+        coverage: totals,
         events: totals.events,
         events_per_second: (totals.events as f64 / seconds / jobs as f64).round(),
         simulated_seconds: totals.simulated as f64 / 1e9,
@@ -146,14 +146,18 @@ fn summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) -> Su
         commit: crate::COMMIT,
         failed: &totals.failed,
         states_reached: &totals.reached,
-        states_unreached: unreached(totals, coverage),
+        states_unreached: unreached(totals),
     }
 }
 
-fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize) {
+fn serialize_coverage<S: Serializer>(totals: &Totals, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(totals.coverage())
+}
+
+fn print_summary(totals: &Totals, seconds: f64, jobs: usize) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    for (label, count) in states(totals, coverage) {
+    for (label, count) in states(totals) {
         table.add_row([count.to_string(), label.to_owned()]);
     }
     if let Some(column) = table.column_mut(0) {
@@ -161,7 +165,7 @@ fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize)
     }
     output::line("states reached");
     output::line(table);
-    let summary = summary(totals, coverage, seconds, jobs);
+    let summary = summary(totals, seconds, jobs);
     output::line(format_args!(
         "{} seeds, {} events, {:.0} per second on each of {jobs} threads, {:.0} s simulated in \
          {seconds:.1} s ({:.0} times real time)",
@@ -174,7 +178,7 @@ fn print_summary(totals: &Totals, coverage: Coverage, seconds: f64, jobs: usize)
     output::line(format_args!(
         "{} seeds with all safety checks, {} with relaxed checks (a disk lied or was rolled back, \
          or all were wiped); {} undetectable corruptions skipped",
-        coverage.strict_seeds, coverage.relaxed_seeds, coverage.undetectable_corruptions_skipped
+        totals.strict_seeds, totals.relaxed_seeds, totals.undetectable_corruptions_skipped
     ));
     if summary.canaries > 0 {
         output::line(format_args!(

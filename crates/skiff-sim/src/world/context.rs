@@ -12,13 +12,13 @@ use super::{
 };
 use crate::{
     checker::{Checkers, backups, reference::Reference},
-    coverage::Coverage,
     erased::AnyWorkload,
     failure::{Failure, must},
     hash,
     plan::{Feature, MS, SimPlan},
     random::{Streams, mix},
     reached::Reached,
+    totals::Totals,
 };
 
 /// The nodes' `max_election_timeout`.
@@ -57,7 +57,7 @@ pub(crate) struct Context<'w> {
     pub(crate) checkers: Checkers,
     pub(crate) reference: Reference,
     pub(crate) reached: Reached,
-    pub(crate) coverage: Coverage,
+    pub(crate) coverage: Totals,
     pub(crate) hash: hash::Running,
     /// The replies that the clients have yet to receive.
     pub(crate) replies: VecDeque<PendingReply>,
@@ -94,7 +94,7 @@ impl<'w> Context<'w> {
             checkers,
             reference: Reference::default(),
             reached: Reached::default(),
-            coverage: Coverage::default(),
+            coverage: Totals::default(),
             hash: hash::Running::default(),
             replies: VecDeque::new(),
             activity: Activity::default(),

@@ -35,12 +35,11 @@ fn data_loss_is_combined_with_durable_state_machines_and_membership_changes() {
 
 #[test]
 fn runs_with_relaxed_checks_are_counted_separately() {
-    let (totals, coverage) =
-        campaign(Mode::Unlimited, 3).run_with_coverage(&Registers, 1, |_| true);
+    let totals = campaign(Mode::Unlimited, 3).run(&Registers, 1, |_| true);
     assert!(totals.failed.is_empty(), "{:?}", totals.failed);
-    assert_eq!(coverage.strict_seeds + coverage.relaxed_seeds, totals.seeds);
-    assert!(coverage.strict_seeds > 0 && coverage.relaxed_seeds > 0, "{coverage:?}");
-    assert!(coverage.repeated_corruptions > 0, "{coverage:?}");
+    assert_eq!(totals.strict_seeds + totals.relaxed_seeds, totals.seeds);
+    assert!(totals.strict_seeds > 0 && totals.relaxed_seeds > 0, "{totals:?}");
+    assert!(totals.repeated_corruptions > 0, "{totals:?}");
 }
 
 #[test]
@@ -55,9 +54,9 @@ fn a_wiped_node_is_bootstrapped_again() {
             plans.filter(|plan| has(plan, bootstraps) && plan.knobs.genesis_bytes == genesis_bytes);
         let mut counts = plans.map(|plan| {
             let one = Campaign { first: plan.seed, count: Some(1), ..base };
-            let (totals, coverage) = one.run_with_coverage(&Registers, 1, |_| true);
+            let totals = one.run(&Registers, 1, |_| true);
             assert!(totals.failed.is_empty(), "{:?}", totals.failed);
-            coverage.bootstraps_after_wipe
+            totals.bootstraps_after_wipe
         });
         assert!(counts.any(|count| count > 0));
     }
@@ -68,9 +67,9 @@ fn pages_are_destroyed_and_the_last_batch_is_corrupted() {
     let all = campaign(Mode::Recoverable, 3);
     let is_covered = |seed| {
         let one = Campaign { first: seed, count: Some(1), ..all };
-        let (totals, coverage) = one.run_with_coverage(&Registers, 1, |_| true);
+        let totals = one.run(&Registers, 1, |_| true);
         assert!(totals.failed.is_empty(), "{:?}", totals.failed);
-        coverage.pages_destroyed > 0 && coverage.tails_corrupted > 0
+        totals.pages_destroyed > 0 && totals.tails_corrupted > 0
     };
     assert!((0..500).any(is_covered));
 }
@@ -105,29 +104,29 @@ fn every_extension_is_reached_long_form() {
 
 /// Runs a campaign that must pass, and returns how often it has used each extension.
 fn extension_counts(campaign: &Campaign) -> [u64; EXTENSIONS] {
-    let (totals, coverage) = campaign.run_with_coverage(&Registers, 2, |_| true);
-    println!("{coverage:#?}");
+    let totals = campaign.run(&Registers, 2, |_| true);
+    println!("{totals:#?}");
     assert!(totals.failed.is_empty(), "{:#?}", totals.failed);
     [
-        coverage.ordered_commands,
-        coverage.ordered_pipelined,
-        coverage.ordered_forwarded,
-        coverage.bulk_requests,
-        coverage.machines_stalled,
-        coverage.stall_transfers,
-        coverage.stalls_of_all,
-        coverage.commits_delayed,
-        coverage.lease_reads,
-        coverage.stale_reads,
-        coverage.reads_at_least,
-        coverage.indexed_commands,
-        coverage.indexed_forwarded,
-        coverage.timers_fired,
-        coverage.restrictions,
-        coverage.batches_delayed,
-        coverage.timer_trials,
-        coverage.demotions,
-        coverage.leader_demotions,
-        coverage.leaders_placed,
+        totals.ordered_commands,
+        totals.ordered_pipelined,
+        totals.ordered_forwarded,
+        totals.bulk_requests,
+        totals.machines_stalled,
+        totals.stall_transfers,
+        totals.stalls_of_all,
+        totals.commits_delayed,
+        totals.lease_reads,
+        totals.stale_reads,
+        totals.reads_at_least,
+        totals.indexed_commands,
+        totals.indexed_forwarded,
+        totals.timers_fired,
+        totals.restrictions,
+        totals.batches_delayed,
+        totals.timer_trials,
+        totals.demotions,
+        totals.leader_demotions,
+        totals.leaders_placed,
     ]
 }

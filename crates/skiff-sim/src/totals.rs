@@ -1,25 +1,53 @@
-//! How strictly runs were checked, and which faults they met.
+//! The accumulated results of runs: their failures, how strictly they were checked, and which
+//! faults they met.
 
 use serde::Serialize;
 
-macro_rules! coverage {
+use crate::{failure::Failure, plan::Mode, reached::Reached};
+
+macro_rules! totals {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counts that complement [`Totals`](crate::Totals).
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+        /// The accumulated results of a campaign.
+        #[derive(Clone, Debug, Default, Serialize)]
         #[non_exhaustive]
-        pub struct Coverage {
+        pub struct Totals {
+            /// The number of seeds run.
+            pub seeds: u64,
+            /// The number of canary seeds, which are expected to fail.
+            pub canaries: u64,
+            /// The number of simulated events.
+            pub events: u64,
+            /// The total simulated time, in nanoseconds.
+            pub simulated: u64,
+            /// The seeds that failed.
+            pub failed: Vec<Failed>,
+            /// How often each notable state was reached.
+            pub reached: Reached,
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        impl Coverage {
-            pub(crate) const fn add(&mut self, other: &Self) {
+        impl Totals {
+            /// Returns the name and value of each field from [`strict_seeds`](Self::strict_seeds)
+            /// on. These count the checks, faults and features that the runs have covered.
+            #[must_use]
+            pub fn coverage(&self) -> Vec<(&'static str, u64)> {
+                vec![$((stringify!($name), self.$name),)*]
+            }
+
+            pub(crate) fn add(&mut self, other: Self) {
+                self.seeds += other.seeds;
+                self.canaries += other.canaries;
+                self.events += other.events;
+                self.simulated += other.simulated;
+                self.failed.extend(other.failed);
+                self.reached.add(&other.reached);
                 $(self.$name += other.$name;)*
             }
         }
     };
 }
 
-coverage! {
+totals! {
     /// Runs with all safety checks enabled throughout.
     strict_seeds,
     /// Runs in which a disk lied or was rolled back, or all disks were wiped. These faults disable
@@ -81,4 +109,26 @@ coverage! {
     restrictions,
     /// Applied batches that a driver reported late, because its replica did not await them.
     batches_delayed,
+}
+
+impl Totals {
+    /// Returns the failures of non-canary seeds, and the number of canaries that went undetected.
+    #[must_use]
+    pub fn unexpected(&self) -> (Vec<&Failed>, u64) {
+        let seen = self.failed.iter().filter(|failed| failed.canary).count() as u64;
+        (self.failed.iter().filter(|failed| !failed.canary).collect(), self.canaries - seen)
+    }
+}
+
+/// A seed that failed.
+#[derive(Clone, Debug, Serialize)]
+pub struct Failed {
+    /// The seed.
+    pub seed: u64,
+    /// The seed's fault mode.
+    pub mode: Mode,
+    /// The failure that a checker reported.
+    pub failure: Failure,
+    /// Whether the seed was a canary, and so was expected to fail.
+    pub canary: bool,
 }
