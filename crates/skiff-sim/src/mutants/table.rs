@@ -48,7 +48,7 @@ macro_rules! mutants {
         /// A deliberate bug. [`TABLE`] gives its consequence and the expected checker.
         #[cfg(not(feature = "overlay"))]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[repr(u8)]
+        #[repr(u16)]
         pub enum Mutant {
             $($(#[$doc])* $variant,)*
         }
@@ -595,4 +595,411 @@ mutants! {
     /// A node does not campaign while its demotion is uncommitted.
     DemotedNeverCampaigns("demoted-never-campaigns", Script("interrupted-demotion"), "liveness", "",
         "Two voters elect no leader if only the demoted one has the last entry."),
+
+    // Further rules, mostly of the replica.
+    /// A leader counts the whole of its own pause as log time.
+    PauseCounted("pause-counted", Clusters, "log_time", "",
+        "After a pause of the host, leases expire that nobody could renew."),
+    /// A member ignores the log time that its peers have counted.
+    SharedTimeIgnored("shared-time-ignored", Clusters, "timers", "",
+        "A distant timer is late under a leader that had restarted."),
+    /// The log time is recorded twice a second, however distant the timer is.
+    DistantTimerWrites("distant-timer-writes", Clusters, "timers", "",
+        "An idle cluster keeps writing."),
+    /// Compaction ignores the feed holds.
+    HoldIgnored("hold-ignored", Clusters, "holds", "",
+        "A consumer misses commands that it holds."),
+    /// A node keeps its log for a hold that has advanced or was released.
+    HoldOutlives("hold-outlives", Clusters, "holds", "",
+        "The log grows although the consumer keeps up."),
+    /// A restarted node compacts before it has replayed the holds in its log.
+    CompactsBeforeReplay("compacts-before-replay", Clusters, "holds", "",
+        "A restart drops entries that a new hold needs."),
+    /// A member that installed a snapshot does not copy the held feed before it.
+    HeldFeedNotCopied("held-feed-not-copied", Clusters, "liveness", "",
+        "Replacing the members one by one loses a hold."),
+    /// A leader promotes a learner that has not copied the held feed.
+    PromotedBeforeCopy("promoted-before-copy", Clusters, "holds", "",
+        "A replacement removes the last member that has a held command."),
+    /// A leader replaces a voter with a learner that has only stored the log.
+    ReplacedBeforeApply("replaced-before-apply", Clusters, "replacements", "",
+        "A working replica is deleted for one that cannot apply the log."),
+    /// A leader ignores its host's report of a hung disk.
+    LeadsWithHungDisk("leads-with-hung-disk", Clusters, "succession", "",
+        "Each sleeping group notices the disk by delaying a request."),
+    /// A voter whose host reports a hung disk counts as able to lead.
+    SuccessorHungDisk("successor-hung-disk", Clusters, "succession", "",
+        "Leadership goes to a voter that cannot store its vote."),
+    /// A deposed leader keeps the commands that wait for its stuck disk.
+    StuckDiskKeepsRequests("stuck-disk-keeps-requests", Clusters, "no_stop", "",
+        "Callers wait for their whole timeout, although the next leader could answer."),
+    /// A leader confirms no membership change that is already in effect.
+    ChangeUnconfirmed("change-unconfirmed", Script("stale-demotion"), "members", "",
+        "A deposed leader reports a change that its successor has undone."),
+    /// A new leader writes its environment only once it has applied the earlier entries.
+    EnvironmentLate("environment-late", Script("environment"), "environment", "",
+        "The first commands of a term see an outdated wall clock."),
+    /// A postponed checkpoint counts as finished.
+    PostponedCheckpointCounts("postponed-checkpoint-counts", Script("postponed-checkpoints"), "marks", "",
+        "After a crash, the entries that the state machine needs are already compacted."),
+    /// A repeated removal looks only at the latest membership.
+    RemovalUncommitted("removal-uncommitted", Script("retried-removal"), "members", "",
+        "A removal succeeds although the next leader can still undo it."),
+    /// A successor's apply backlog does not count.
+    SuccessorBacklogIgnored("successor-backlog-ignored", Clusters, "succession", "",
+        "Leadership goes to a voter that cannot answer."),
+    /// A successor's priority does not count.
+    SuccessorPriorityIgnored("successor-priority-ignored", Clusters, "succession", "",
+        "A second transfer follows each one."),
+    /// A last resort is chosen like any voter.
+    SuccessorLastResort("successor-last-resort", Clusters, "succession", "",
+        "A distant tie-breaker leads."),
+    /// A slow disk does not impair a node.
+    SuccessorSlowDisk("successor-slow-disk", Clusters, "succession", "",
+        "Leadership goes to the slowest disk."),
+    /// An unavailable node reports that it is fit.
+    SuccessorUnavailable("successor-unavailable", Clusters, "succession", "",
+        "Leadership goes to a blocked program."),
+    /// A failed leader task has no penalty.
+    SuccessorFailedTask("successor-failed-task", Clusters, "succession", "",
+        "Leadership returns to a node without its task."),
+    /// The core chooses a successor by itself.
+    NomineeIgnored("nominee-ignored", Clusters, "succession", "",
+        "A demoted leader picks a voter that cannot serve."),
+    /// A backlog is not measured.
+    LeadsWithBacklog("leads-with-backlog", Clusters, "succession", "",
+        "A leader that is far behind answers no command in time."),
+    /// An unavailable leader stays.
+    LeadsUnavailable("leads-unavailable", Clusters, "succession", "",
+        "Leader tasks run nowhere."),
+    /// A last resort keeps the leadership.
+    LastResortStays("last-resort-stays", Clusters, "succession", "",
+        "Every write waits for a distant site."),
+    /// A transfer outlives its target.
+    LostSuccessorAwaited("lost-successor-awaited", Clusters, "succession", "",
+        "Writes wait for a node that has gone."),
+    /// A stopping leader waits for an impossible election.
+    ShutdownAwaitsNobody("shutdown-awaits-nobody", Clusters, "succession", "",
+        "Stopping a whole cluster is slow."),
+    /// A successor at a member's address is only reported.
+    SuccessorIgnored("successor-ignored", Clusters, "claims", "",
+        "The old majority acknowledges writes after a recovery."),
+    /// A stub is stored without a checkpoint.
+    StubWithoutCheckpoint("stub-without-checkpoint", Script("stub"), "snapshots", "",
+        "After a crash, neither the state machine nor a snapshot has the state."),
+    /// A stub leaves the older full snapshots in place.
+    StubKeepsCopies("stub-keeps-copies", Clusters, "snapshots", "",
+        "The state stays on disk twice."),
+    /// A peer's request starts no full snapshot.
+    DemandIgnored("demand-ignored", Script("stub"), "liveness", "",
+        "A lagging follower never catches up."),
+    /// A node compacts its log before it has saved its state from corruption.
+    CompactsWhileUnsaved("compacts-while-unsaved", Script("data-faults"), "rescue", "",
+        "A crash loses entries that a recovery could have used."),
+    /// A node stores stubs while its state machine's files are displaced.
+    StubForDisplacedFiles("stub-for-displaced-files", Script("data-faults"), "rescue", "",
+        "A restart finds neither the state nor a snapshot of it."),
+    /// A corrupt entry stays in the log, although a snapshot covers it.
+    CorruptEntryKept("corrupt-entry-kept", Script("data-faults"), "rescue", "",
+        "A follower that needs the entry never catches up."),
+    /// A node with a stub starts without its state machine's data.
+    LostStateIgnored("lost-state-ignored", Script("refetch"), "snapshots", "",
+        "The state machine is restored from a snapshot without content."),
+    /// A successor is believed wherever it runs.
+    ClaimBelieved("claim-believed", Clusters, "claims", "",
+        "A recovered copy of a cluster stops the original."),
+    /// The items in batch records are not restored.
+    StoredItemsForgotten("stored-items-forgotten", Clusters, "feed", "",
+        "After a crash, the feed delivers commands without their items."),
+    /// A restart ignores the recorded successor.
+    SuccessorForgotten("successor-forgotten", Clusters, "claims", "",
+        "A superseded node serves again after a restart."),
+    /// Any node may answer at a member's address.
+    WrongNodeKept("wrong-node-kept", Clusters, "claims", "",
+        "Stale DNS separates two members until one is restarted."),
+    /// A leader answers any voter's `ReadIndex` without a round.
+    ReadWithoutQuorum("read-without-quorum", Script("minority-reads"), "reads", "",
+        "A deposed leader confirms the stale reads of one follower among five voters."),
+    /// A learner's `ReadIndex` counts as a voter's.
+    LearnerConfirmsRead("learner-confirms-read", Script("learner-reads"), "reads", "",
+        "A deposed leader confirms a learner's stale reads."),
+    /// A new leader answers a `ReadIndex` before it has committed an entry.
+    FollowerReadBeforeNoop("follower-read-before-noop", Script("failover-reads"), "reads", "",
+        "A follower's read misses what the previous leader committed."),
+    /// A run is appended although it exceeds the limit on uncommitted bytes.
+    RunIgnoresBacklog("run-ignores-backlog", Clusters, "bounds", "",
+        "A leader without a quorum accepts commands without limit."),
+    /// All commands of a run record the position of its first entry.
+    RunSharesPosition("run-shares-position", Clusters, "fates", "",
+        "A command that times out reports the position of another."),
+    /// A sleeping replica does not look at its connections.
+    LostPeerKeepsSleep("lost-peer-keeps-sleep", Script("idle-group"), "sleep", "",
+        "Nobody replaces a crashed leader."),
+    /// A follower that wakes does not wake its leader.
+    WakeNotSent("wake-not-sent", Script("idle-group"), "sleep", "",
+        "The follower campaigns against a healthy leader."),
+    /// The election timer runs on during sleep.
+    SleepKeepsElectionTimer("sleep-keeps-election-timer", Script("idle-group"), "sleep", "",
+        "A follower campaigns as soon as it wakes."),
+    /// A leader counts sleep as silence of its followers.
+    SleepCountsAsSilence("sleep-counts-as-silence", Script("idle-group"), "sleep", "",
+        "The leader steps down as soon as it wakes."),
+    /// Sleep extends the lease.
+    SleepExtendsLease("sleep-extends-lease", Script("isolated-sleeper"), "leases", "",
+        "A leader that was cut off while it slept serves stale reads."),
+    /// Sleep counts as an acknowledgement of the next round.
+    SleepConfirmsRead("sleep-confirms-read", Script("isolated-sleeper"), "no_stop", "",
+        "A leader that wakes serves a read without a quorum."),
+    /// A leader sleeps although its timer is near.
+    SleepsWithTimer("sleeps-with-timer", Script("idle-timers"), "sleep", "",
+        "A frozen leader delays the timer for longer."),
+    /// A full leader seeks a successor among voters that are full too.
+    FullLeaderStaysAwake("full-leader-stays-awake", Script("idle-full-disks"), "sleep", "",
+        "Full disks keep all groups awake."),
+    /// A sleeping follower does not report that its disk has space again.
+    FreedDiskUnreported("freed-disk-unreported", Script("idle-full-disks"), "sleep", "",
+        "A full leader refuses commands that another voter could store."),
+    /// A full leader ignores the profiles that arrive while it sleeps.
+    FullSleeperKeepsLead("full-sleeper-keeps-lead", Script("idle-full-disks"), "sleep", "",
+        "The first command is refused although another voter has space."),
+    /// Sleep does not count as log time.
+    SleepStopsLogTime("sleep-stops-log-time", Script("idle-group"), "sleep", "",
+        "Sessions of an idle group never expire."),
+    /// A profile that a peer sends as it falls asleep counts as work.
+    ProfileWakes("profile-wakes", Script("idle-group"), "sleep", "",
+        "An idle group never sleeps."),
+    /// A leader does not wake when a transfer by priority is due.
+    SleepsOutranked("sleeps-outranked", Script("idle-group"), "sleep", "",
+        "Leaders stay unbalanced after a restart."),
+    /// A member without a leader sleeps although peers are connected.
+    LeaderlessSleeps("leaderless-sleeps", Script("idle-group"), "sleep", "",
+        "A group has no leader until a request arrives."),
+    /// A replica sleeps on although a connection's handshake is unfinished.
+    SleepsInHandshake("sleeps-in-handshake", Script("lost-hellos"), "sleep", "",
+        "A restarted member stays without a leader."),
+    /// A leader sleeps without a connected quorum.
+    SleepsWithoutQuorum("sleeps-without-quorum", Script("disconnected-sleeper"), "sleep", "",
+        "An isolated leader never steps down."),
+    /// A leader sleeps although a connected member lacks entries.
+    SleepsAheadOfMember("sleeps-ahead-of-member", Script("idle-slow-disk"), "sleep", "",
+        "Lost entries are sent again only after a wake-up."),
+    /// A replica never wakes by itself.
+    SleepsForever("sleeps-forever", Script("idle-group"), "sleep", "",
+        "A missed wake-up is permanent."),
+    /// An unfit replica sleeps as long as a fit one.
+    UnfitSleepsLong("unfit-sleeps-long", Script("idle-full-disks"), "sleep", "",
+        "Its recovery is reported minutes late."),
+    /// A replica sleeps past the end of the period in which it withholds its priority.
+    SleeperWithholdsPriority("sleeper-withholds-priority", Script("idle-erratic-disks"), "liveness", "",
+        "The preferred leader takes over minutes late."),
+    /// A follower obeys the same `Sleep` twice.
+    RepeatedSleep("repeated-sleep", Script("idle-group"), "sleep", "",
+        "A duplicate undoes a wake-up."),
+    /// Every follower of a lost leader campaigns first.
+    FailoverUnranked("failover-unranked", Script("idle-group"), "sleep", "",
+        "Votes split when a host fails."),
+    /// Neither the pre-vote nor the `Wake` of a member without a leader wakes its peers.
+    LeaderlessIgnored("leaderless-ignored", Script("idle-learner"), "sleep", "",
+        "A learner that misses its `Sleep` stays without a leader."),
+    /// A replica falls asleep without a last hello and profile.
+    NoLastHello("no-last-hello", Script("idle-group"), "sleep", "",
+        "The leader acts on outdated priorities and free space."),
+    /// A sleeping leader ignores a higher priority.
+    LastProfileIgnored("last-profile-ignored", Script("idle-group"), "sleep", "",
+        "Leaders do not return to a restarted host."),
+    /// A leader whose files were deleted accepts commands.
+    DetachedLeaderWrites("detached-leader-writes", Script("restricted-leader"), "notices", "",
+        "Acknowledged commands are lost at its restart."),
+    /// A single command is accepted although the quota is reached.
+    QuotaUsageIgnored("quota-usage-ignored", Script("restricted-leader"), "notices", "",
+        "The state grows without limit."),
+    /// A run is appended although the quota is reached.
+    RunIgnoresQuota("run-ignores-quota", Script("restricted-leader"), "notices", "",
+        "The state grows without limit under load."),
+    /// A group's memory limit does not reach its core.
+    MemoryLimitIgnored("memory-limit-ignored", Script("restricted-leader"), "notices", "",
+        "Busy groups exceed their host's memory."),
+    /// The writes during a measurement count as free space.
+    MeasurementForgetsWrites("measurement-forgets-writes", Script("restricted-leader"), "notices", "",
+        "A leader accepts more than its volume holds."),
+    /// A leader sleeps although the application prevents it.
+    SleepsWithLeaderTask("sleeps-with-leader-task", Script("kept-awake"), "notices", "",
+        "A leader task outlasts a lost quorum."),
+    /// A planned change of leader does not wait for the leader tasks.
+    TransferIgnoresTask("transfer-ignores-task", Script("finishing-task"), "notices", "",
+        "A leader task runs on two nodes at once."),
+    /// Trimming keeps the trailing window.
+    TrimKeepsWindow("trim-keeps-window", Script("trimmed-log"), "notices", "",
+        "Idle groups fill their host's volume."),
+    /// A replica lets its driver delay a batch that a read waits for.
+    ReadAwaitsNoBatch("read-awaits-no-batch", Script("delayed-inputs"), "delays", "",
+        "The read waits for the driver's next tick."),
+    /// A node without a leader may be delayed although requests wait.
+    RequestDeadlineDelayed("request-deadline-delayed", Script("delayed-inputs"), "answers", "",
+        "Requests outlast their timeouts on a busy host."),
+    /// Any deadline counts as the end of a sleep.
+    AwakeReplicaDelayed("awake-replica-delayed", Script("delayed-inputs"), "answers", "",
+        "A busy host delays heartbeats and timeouts."),
+    /// A node that finds a second restore stays ready.
+    SiblingIgnored("sibling-ignored", Clusters, "one_cluster", "",
+        "Two clusters with separate data both look healthy."),
+    /// A restored node counts as a sibling under any name and address.
+    CopyTakenForSibling("copy-taken-for-sibling", Clusters, "one_cluster", "",
+        "A copy for tests makes a healthy cluster unready."),
+    /// Any node in a former member's place counts as a sibling, whatever its origin.
+    StrangerTakenForSibling("stranger-taken-for-sibling", Clusters, "one_cluster", "",
+        "An unrelated node makes a healthy cluster unready."),
+    /// Two names in a peer list may lead to one node.
+    PeerCountedTwice("peer-counted-twice", Clusters, "one_cluster", "",
+        "A cluster is bootstrapped without a listed node."),
+    /// `localhost` counts as a further node of a peer list.
+    AliasBlocksBootstrap("alias-blocks-bootstrap", Clusters, "one_cluster", "",
+        "The cluster is never bootstrapped."),
+    /// Backups that resume after a restart count as a single one.
+    ResumedBackupIsAlone("resumed-backup-is-alone", Script("resumed-backups"), "backups", "",
+        "The first backup to finish makes the others start again."),
+    /// A follower redirects a command that it was asked to forward.
+    ForwardRequestIgnored("forward-request-ignored", Clusters, "forwarding", "",
+        "A client that cannot reach the leader cannot write."),
+    /// A follower forwards every client's command, although forwarding is off.
+    ForwardsUnasked("forwards-unasked", Clusters, "forwarding", "",
+        "Clients are never redirected to the leader."),
+    /// A session's command is forwarded on request as a plain command.
+    ForwardDropsSession("forward-drops-session", Clusters, "forwarding", "",
+        "A retry through a follower is applied twice."),
+    /// A follower redirects a request for the log time that it was asked to forward.
+    TimeNotForwarded("time-not-forwarded", Clusters, "forwarding", "",
+        "A client that cannot reach the leader cannot start a single-command session."),
+    /// Every connected voter counts as fault tolerance.
+    LaggingVoterCounts("lagging-voter-counts", Clusters, "health", "",
+        "A cluster seems to tolerate a failure that would stop it."),
+    /// A leader lists no voter as lagging.
+    LaggingVoterUnnamed("lagging-voter-unnamed", Clusters, "health", "",
+        "The operator cannot tell which voter stores nothing."),
+    /// An entry is due without the progress timeout.
+    ShortLagReported("short-lag-reported", Clusters, "health", "",
+        "A brief replication lag raises an alert."),
+    /// Each observation restarts the duration of a commit stall.
+    CommitStallUnreported("commit-stall-unreported", Clusters, "health", "",
+        "A leader that cannot commit looks healthy."),
+    /// A commit stall is reported without the progress timeout.
+    ShortCommitStallReported("short-commit-stall-reported", Clusters, "health", "",
+        "A slow commit makes the leader unready."),
+    /// A commit stall begins although no entry waits.
+    IdleLeaderStalled("idle-leader-stalled", Clusters, "health", "",
+        "An idle cluster reports that it cannot commit."),
+    /// A commit stall continues when the commit index advances.
+    CommitStallPersists("commit-stall-persists", Clusters, "health", "",
+        "A leader that has recovered reports that it cannot commit."),
+    /// A group's commit notice does not wait for entries.
+    NoticeNotDelayed("notice-not-delayed", Clusters, "busy_group", "",
+        "Each command of a busy group costs two more messages."),
+    /// A group's commit notice always waits for half a heartbeat interval.
+    NoticeIgnoresLatency("notice-ignores-latency", Clusters, "busy_group", "",
+        "The followers of a quiet host apply commands late."),
+    /// A commit notice waits although the follower has a read.
+    NoticeDelaysRead("notice-delays-read", Clusters, "busy_group", "",
+        "A follower's read takes a commit latency longer."),
+    /// A commit notice waits although the follower forwarded the command.
+    NoticeDelaysForwarder("notice-delays-forwarder", Clusters, "busy_group", "",
+        "A client waits longer to read its own write."),
+    /// Entries do not postpone a heartbeat.
+    BusyGroupHeartbeats("busy-group-heartbeats", Clusters, "busy_group", "",
+        "A busy group sends redundant heartbeats."),
+    /// Entries postpone a heartbeat although the follower does not reply.
+    LostEntriesAreHeartbeats("lost-entries-are-heartbeats", Clusters, "busy_group", "",
+        "A follower that misses entries campaigns."),
+    /// Entries postpone a heartbeat without limit.
+    HeartbeatPostponedForever("heartbeat-postponed-forever", Clusters, "busy_group", "",
+        "A busy leader skips its periodic checks."),
+    /// Entries postpone the heartbeats that renew a lease.
+    BusyLeaderLosesLease("busy-leader-loses-lease", Clusters, "busy_group", "",
+        "Lease reads in a busy group need a round trip."),
+    /// A busy group omits no hello.
+    BusyGroupRepeatsHellos("busy-group-repeats-hellos", Clusters, "busy_group", "",
+        "Each hello interval costs as many messages as six commands."),
+    /// A busy group never repeats an unchanged hello.
+    HelloNeverRefreshed("hello-never-refreshed", Clusters, "busy_group", "",
+        "Peers cannot recognise a stale data directory by its log."),
+    /// A member that commits nothing omits its hellos.
+    StuckMemberOmitsHellos("stuck-member-omits-hellos", Clusters, "busy_group", "",
+        "The retries that a hello prompts are delayed."),
+    /// A busy replica omits its hellos although a member lags.
+    LaggingMemberGetsNoHellos("lagging-member-gets-no-hellos", Clusters, "busy_group", "",
+        "That member can elect a peer whose data directory was rolled back."),
+    /// A follower expects hellos from the other followers.
+    OmittedHelloIsSilence("omitted-hello-is-silence", Clusters, "busy_group", "",
+        "A healthy member is reported as silent."),
+    /// A leader stays awake for any timer.
+    DistantTimerKeepsAwake("distant-timer-keeps-awake", Clusters, "sleep", "",
+        "Idle groups with expiring data keep their host busy."),
+    /// A group records the log time as often as a standalone node.
+    GroupRecordsOften("group-records-often", Clusters, "sleep", "",
+        "A distant timer wakes its group three times a minute."),
+    /// A leader that has never restarted records the log time as if it were in a crash loop.
+    NewGroupRecordsEarly("new-group-records-early", Clusters, "sleep", "",
+        "Groups with distant timers keep their host busy for minutes after each election."),
+    /// A restarted leader of a group waits for minutes before it records the log time.
+    RestartedGroupRecordsLate("restarted-group-records-late", Clusters, "sleep", "",
+        "A group's timer never fires while its hosts keep crashing."),
+    /// A removed leader exits before it has answered its committed commands.
+    RemovedLeaderDropsAnswers("removed-leader-drops-answers", Clusters, "busy_group", "",
+        "Requests fail while a host is drained."),
+    /// A sleeping leader ignores the deadline of its timer.
+    SleepIgnoresTimer("sleep-ignores-timer", Clusters, "sleep", "",
+        "A timer fires up to 20 minutes late."),
+    /// Rejections that the state machine persisted after its checkpoint are not restored.
+    StoredRejectionsForgotten("stored-rejections-forgotten", Clusters, "sessions", "",
+        "After a crash, a correct node is reported as diverged."),
+    /// A follower forgets a read batch that has had no reply for two heartbeat intervals.
+    LateReadReplyIgnored("late-read-reply-ignored", Clusters, "slow_cluster", "",
+        "Distant followers cannot read."),
+    /// A leader takes overdue entries for lost.
+    SlowEntriesResent("slow-entries-resent", Clusters, "slow_cluster", "",
+        "The copies delay all requests on a slow link."),
+    /// The check for lost entries travels with the heartbeats.
+    LossCheckOvertakes("loss-check-overtakes", Clusters, "slow_cluster", "",
+        "Entries on a slow link are sent again."),
+    /// A repeated offer makes the sender resume at the next acknowledged offset.
+    SlowChunksResent("slow-chunks-resent", Clusters, "slow_cluster", "",
+        "A snapshot on a slow link is sent several times."),
+    /// A new leader expects replies sooner than its election took.
+    DistantLeaderStepsDown("distant-leader-steps-down", Clusters, "slow_cluster", "",
+        "Distant members never keep a leader."),
+    /// A follower that lost the election counts as a deposed leader.
+    FormerCandidateRefusesReads("former-candidate-refuses-reads", Clusters, "slow_cluster", "",
+        "Its reads fail whenever its disk is slow."),
+    /// A leader ignores that the followers commit long before its own write ends.
+    SlowLeaderStays("slow-leader-stays", Clusters, "slow_cluster", "",
+        "One slow disk slows every command."),
+    /// A node is fit to lead although it has just stepped down for its slow disk.
+    SlowDiskLeadsAgain("slow-disk-leads-again", Clusters, "slow_cluster", "",
+        "Its priority makes the leadership flap."),
+    /// A deposed leader fails every command that waits for its stalled disk.
+    StallFailsCommitted("stall-fails-committed", Clusters, "slow_cluster", "",
+        "A committed command gets an error instead of its response."),
+    /// A node forwards and appends commands right after a pause.
+    PauseIgnored("pause-ignored", Clusters, "slow_cluster", "",
+        "Commands fail although the cluster could finish them."),
+    /// A leadership transfer has one election timeout at any distance.
+    DistantTransferExpires("distant-transfer-expires", Clusters, "slow_cluster", "",
+        "Transfers to distant voters fail."),
+    /// The catch-up of a transfer's target and its election share one timeout.
+    CatchUpShortensElection("catch-up-shortens-election", Clusters, "slow_cluster", "",
+        "A transfer between slow disks fails, and so do the commands after it."),
+    /// No event follows when the membership gives the known leader a name.
+    LeaderStaysUnnamed("leader-stays-unnamed", Clusters, "events", "",
+        "A program on a new member waits for a leader for ever."),
+    /// A leader promotes its replacement without waiting for its leader task.
+    ReplacementIgnoresTask("replacement-ignores-task", Clusters, "notices", "",
+        "A graceful task's last job is cut off."),
+    /// A leader waits two heartbeat intervals for the reports of its possible successors.
+    DistantReportsIgnored("distant-reports-ignored", Clusters, "slow_cluster", "",
+        "A leader finds no successor among distant voters."),
+    /// On a full disk, the reset after an installed snapshot shares its write with entries.
+    ResetAwaitsSpace("reset-awaits-space", Script("full-after-install"), "full_disk", "",
+        "The follower never frees its old log."),
+    /// On a full disk, a compaction shares its write with entries.
+    CompactionAwaitsSpace("compaction-awaits-space", Clusters, "full_disk", "",
+        "The node never frees its compacted entries."),
 }

@@ -70,10 +70,7 @@ fn each_original_occurs_once_in_its_file() {
 #[test]
 fn each_mutant_has_exactly_one_switch() {
     let records = records(root()).unwrap();
-    let mut table: BTreeSet<String> = TABLE.iter().map(|row| format!("{:?}", row.mutant)).collect();
-    let added = records.iter().filter(|record| record.file.ends_with(TABLE_FILE));
-    let rows = added.flat_map(|record| record.replacement.lines());
-    table.extend(rows.filter_map(|row| Some(row.split_once("(\"")?.0.trim().to_owned())));
+    let table: BTreeSet<String> = TABLE.iter().map(|row| format!("{:?}", row.mutant)).collect();
     for name in &table {
         let switches = records.iter().flat_map(Record::switches).filter(|one| one == name).count();
         assert_eq!(switches, 1, "one record in mutants/ must contain `planted(Mutant::{name})`");
@@ -83,7 +80,7 @@ fn each_mutant_has_exactly_one_switch() {
             assert!(mutants.iter().any(|one| one == name), "{location}: add {name} to `mutants`");
         }
         for name in mutants {
-            assert!(table.contains(name), "{location}: add {name} to mutants/added.toml");
+            assert!(table.contains(name), "{location}: add {name} to crates/{TABLE_FILE}");
         }
     }
 }

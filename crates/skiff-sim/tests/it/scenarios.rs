@@ -18,8 +18,7 @@ fn every_scenario_passes() {
 #[test]
 fn every_scenario_has_a_mutant() {
     let used: Vec<_> = TABLE.iter().filter_map(|row| Some(row.scenario()?.name())).collect();
-    let added = include_str!("../../../../mutants/added.toml");
     for name in Scenario::ALL.iter().map(Scenario::name) {
-        assert!(used.contains(&name) || added.contains(&format!("Script({name:?})")), "{name}");
+        assert!(used.contains(&name), "{name}");
     }
 }
