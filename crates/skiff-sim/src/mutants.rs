@@ -20,7 +20,7 @@ impl Row {
     /// The scenario that searches for the mutant, if one does.
     #[must_use]
     pub fn scenario(&self) -> Option<Scenario> {
-        let Ground::Script(name) = self.ground else { return None };
+        let Ground::Scenario(name) = self.ground else { return None };
         Scenario::named(name)
     }
 }

@@ -107,8 +107,7 @@ impl Hunt {
         // Fail without the overlay even if the search would try nothing.
         planted(row.mutant, || ());
         match row.ground {
-            Ground::Clusters => self.in_clusters(row, &keep_going),
-            Ground::Script(_) if row.scenario().is_some() => self.in_clusters(row, &keep_going),
+            Ground::Clusters | Ground::Scenario(_) => self.in_clusters(row, &keep_going),
             Ground::Log => self.in_the_log(row, &keep_going),
             Ground::Script(script) => self.in_scripts(row, &[script], &keep_going),
         }

@@ -6,7 +6,7 @@
 #[cfg(feature = "overlay")]
 pub use skiff_replica::core::mutants::Mutant;
 
-use self::Ground::{Clusters, Log, Script};
+use self::Ground::{Clusters, Log, Scenario, Script};
 
 /// The description of one mutant in [`TABLE`].
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +35,10 @@ pub enum Ground {
     /// Scenarios and crash-point scripts that drive the log alone. Cluster runs rarely fill a disk
     /// in the middle of a write, or corrupt only the last batch before a restart.
     Log,
-    /// The named crash-point script or [`Scenario`](crate::plan::Scenario), for situations that few
-    /// seeds produce.
+    /// The named crash-point script.
     Script(&'static str),
+    /// The named [`Scenario`](crate::plan::Scenario), for situations that few seeds produce.
+    Scenario(&'static str),
 }
 
 macro_rules! mutants {
@@ -102,7 +103,7 @@ mutants! {
     PreVoteGrantStopsTimer("pre-vote-grant-stops-timer", Clusters, "liveness",
         "timer-reset-only-when-earned", "No node campaigns after a pre-candidate fails."),
     /// A voter that rejects a vote because it has a leader adopts the candidate's term.
-    RefusalRaisesTerm("refusal-raises-term", Script("deaf-candidate"), "liveness", "",
+    RefusalRaisesTerm("refusal-raises-term", Scenario("deaf-candidate"), "liveness", "",
         "A node that receives no messages deposes one leader after another."),
     /// An Append from an older term gets no reply.
     StaleAppendUnanswered("stale-append-unanswered", Clusters, "liveness",
@@ -267,7 +268,7 @@ mutants! {
     RemovedLeaderStays("removed-leader-stays", Clusters, "liveness", "leader-removes-itself",
         "A removed leader continues to lead."),
     /// A removed leader picks a successor without checking that it has caught up.
-    HeirUninformed("heir-uninformed", Script("busy-demotion"), "transfers",
+    HeirUninformed("heir-uninformed", Scenario("busy-demotion"), "transfers",
         "leader-removes-itself",
         "A removed leader leaves no successor, or one that is unaware of the removal."),
     /// The last voter can be removed.
@@ -545,56 +546,56 @@ mutants! {
 
     // Leases.
     /// A follower drops its promise when its connection to the leader closes.
-    PromiseEndsWithConnection("promise-ends-with-connection", Script("closed-connections"),
+    PromiseEndsWithConnection("promise-ends-with-connection", Scenario("closed-connections"),
         "leases", "", "A new leader is elected during the lease of one that is cut off."),
     /// A follower whose connection to the leader closes campaigns before its promise ends.
-    CampaignsDespitePromise("campaigns-despite-promise", Script("closed-connections-some-leases"),
+    CampaignsDespitePromise("campaigns-despite-promise", Scenario("closed-connections-some-leases"),
         "leases", "", "A follower elects itself during a lease that rests on its promise."),
     /// A node starts without a promise.
-    RestartForgetsPromise("restart-forgets-promise", Script("restarted-voter"), "leases", "",
+    RestartForgetsPromise("restart-forgets-promise", Scenario("restarted-voter"), "leases", "",
         "A restarted follower votes during a lease that rests on its promise."),
     /// A node drops its promise when it adopts a higher term.
-    TermEndsPromise("term-ends-promise", Script("raised-term"), "leases", "",
+    TermEndsPromise("term-ends-promise", Scenario("raised-term"), "leases", "",
         "A follower that learns of a higher term votes during a lease."),
     /// A leader keeps its lease after sending `TimeoutNow`.
-    LeaseOutlivesTransfer("lease-outlives-transfer", Script("unseen-successor"), "leases", "",
+    LeaseOutlivesTransfer("lease-outlives-transfer", Scenario("unseen-successor"), "leases", "",
         "A leader serves lease reads after its successor is elected."),
     /// A lease runs from the arrival of a reply instead of the start of its round.
-    LeaseFromReply("lease-from-reply", Script("late-replies"), "leases", "",
+    LeaseFromReply("lease-from-reply", Scenario("late-replies"), "leases", "",
         "A delayed reply gives a deposed leader a lease."),
     /// A lease is not shortened by the drift bound.
-    DriftIgnored("drift-ignored", Script("fast-followers"), "leases", "",
+    DriftIgnored("drift-ignored", Scenario("fast-followers"), "leases", "",
         "A lease outlasts the promises of followers with fast clocks."),
     /// A peer without leases counts towards a lease.
-    UnpromisedPeerCounts("unpromised-peer-counts", Script("closed-connections-some-leases"),
+    UnpromisedPeerCounts("unpromised-peer-counts", Scenario("closed-connections-some-leases"),
         "leases", "", "Followers without leases elect a leader during a lease."),
     /// A leader takes its own election timeout for the length of a peer's promise.
-    OwnTimeoutAssumed("own-timeout-assumed", Script("uneven-timeouts"), "leases", "",
+    OwnTimeoutAssumed("own-timeout-assumed", Scenario("uneven-timeouts"), "leases", "",
         "A lease outlasts the promises of followers with shorter timeouts."),
     /// A leader holds a lease before it has committed an entry in its term.
-    LeaseBeforeNoop("lease-before-noop", Script("busy-failover"), "leases", "",
+    LeaseBeforeNoop("lease-before-noop", Scenario("busy-failover"), "leases", "",
         "A lease read at a new leader misses acknowledged writes."),
     /// A lease read does not wait for the lease's index to be applied.
-    LeaseReadUnapplied("lease-read-unapplied", Script("busy-failover"), "reads", "",
+    LeaseReadUnapplied("lease-read-unapplied", Scenario("busy-failover"), "reads", "",
         "A lease read misses committed writes."),
 
     // Bounded staleness.
     /// A node counts as current as soon as it starts the read that confirms this.
-    CurrentBeforeConfirmed("current-before-confirmed", Script("isolated-reader"), "reads", "",
+    CurrentBeforeConfirmed("current-before-confirmed", Scenario("isolated-reader"), "reads", "",
         "An isolated node serves reads beyond their staleness bound."),
 
     // Timers.
     /// A timer fires up to 10 ms before its time.
-    TimerFiresEarly("timer-fires-early", Script("timers"), "timers", "",
+    TimerFiresEarly("timer-fires-early", Scenario("timers"), "timers", "",
         "A timer's command has a log time before its deadline."),
     /// An idle leader does not record the log time while a timer is set.
-    IdleTimeUnrecorded("idle-time-unrecorded", Script("timers"), "timers", "",
+    IdleTimeUnrecorded("idle-time-unrecorded", Scenario("timers"), "timers", "",
         "After a restart, a timer is late by the time that the cluster was idle."),
 
     // Demotion.
     /// A node does not campaign while its demotion is uncommitted.
-    DemotedNeverCampaigns("demoted-never-campaigns", Script("interrupted-demotion"), "liveness", "",
-        "Two voters elect no leader if only the demoted one has the last entry."),
+    DemotedNeverCampaigns("demoted-never-campaigns", Scenario("interrupted-demotion"), "liveness",
+        "", "Two voters elect no leader if only the demoted one has the last entry."),
 
     // Further rules, mostly of the replica.
     /// A leader counts the whole of its own pause as log time.
@@ -634,16 +635,16 @@ mutants! {
     StuckDiskKeepsRequests("stuck-disk-keeps-requests", Clusters, "no_stop", "",
         "Callers wait for their whole timeout, although the next leader could answer."),
     /// A leader confirms no membership change that is already in effect.
-    ChangeUnconfirmed("change-unconfirmed", Script("stale-demotion"), "members", "",
+    ChangeUnconfirmed("change-unconfirmed", Scenario("stale-demotion"), "members", "",
         "A deposed leader reports a change that its successor has undone."),
     /// A new leader writes its environment only once it has applied the earlier entries.
-    EnvironmentLate("environment-late", Script("environment"), "environment", "",
+    EnvironmentLate("environment-late", Scenario("environment"), "environment", "",
         "The first commands of a term see an outdated wall clock."),
     /// A postponed checkpoint counts as finished.
-    PostponedCheckpointCounts("postponed-checkpoint-counts", Script("postponed-checkpoints"), "marks", "",
-        "After a crash, the entries that the state machine needs are already compacted."),
+    PostponedCheckpointCounts("postponed-checkpoint-counts", Scenario("postponed-checkpoints"), "marks",
+        "", "After a crash, the entries that the state machine needs are already compacted."),
     /// A repeated removal looks only at the latest membership.
-    RemovalUncommitted("removal-uncommitted", Script("retried-removal"), "members", "",
+    RemovalUncommitted("removal-uncommitted", Scenario("retried-removal"), "members", "",
         "A removal succeeds although the next leader can still undo it."),
     /// A successor's apply backlog does not count.
     SuccessorBacklogIgnored("successor-backlog-ignored", Clusters, "succession", "",
@@ -694,13 +695,13 @@ mutants! {
     DemandIgnored("demand-ignored", Script("stub"), "liveness", "",
         "A lagging follower never catches up."),
     /// A node compacts its log before it has saved its state from corruption.
-    CompactsWhileUnsaved("compacts-while-unsaved", Script("data-faults"), "rescue", "",
+    CompactsWhileUnsaved("compacts-while-unsaved", Scenario("data-faults"), "rescue", "",
         "A crash loses entries that a recovery could have used."),
     /// A node stores stubs while its state machine's files are displaced.
-    StubForDisplacedFiles("stub-for-displaced-files", Script("data-faults"), "rescue", "",
+    StubForDisplacedFiles("stub-for-displaced-files", Scenario("data-faults"), "rescue", "",
         "A restart finds neither the state nor a snapshot of it."),
     /// A corrupt entry stays in the log, although a snapshot covers it.
-    CorruptEntryKept("corrupt-entry-kept", Script("data-faults"), "rescue", "",
+    CorruptEntryKept("corrupt-entry-kept", Scenario("data-faults"), "rescue", "",
         "A follower that needs the entry never catches up."),
     /// A node with a stub starts without its state machine's data.
     LostStateIgnored("lost-state-ignored", Script("refetch"), "snapshots", "",
@@ -718,13 +719,13 @@ mutants! {
     WrongNodeKept("wrong-node-kept", Clusters, "claims", "",
         "Stale DNS separates two members until one is restarted."),
     /// A leader answers any voter's `ReadIndex` without a round.
-    ReadWithoutQuorum("read-without-quorum", Script("minority-reads"), "reads", "",
+    ReadWithoutQuorum("read-without-quorum", Scenario("minority-reads"), "reads", "",
         "A deposed leader confirms the stale reads of one follower among five voters."),
     /// A learner's `ReadIndex` counts as a voter's.
-    LearnerConfirmsRead("learner-confirms-read", Script("learner-reads"), "reads", "",
+    LearnerConfirmsRead("learner-confirms-read", Scenario("learner-reads"), "reads", "",
         "A deposed leader confirms a learner's stale reads."),
     /// A new leader answers a `ReadIndex` before it has committed an entry.
-    FollowerReadBeforeNoop("follower-read-before-noop", Script("failover-reads"), "reads", "",
+    FollowerReadBeforeNoop("follower-read-before-noop", Scenario("failover-reads"), "reads", "",
         "A follower's read misses what the previous leader committed."),
     /// A run is appended although it exceeds the limit on uncommitted bytes.
     RunIgnoresBacklog("run-ignores-backlog", Clusters, "bounds", "",
@@ -733,112 +734,112 @@ mutants! {
     RunSharesPosition("run-shares-position", Clusters, "fates", "",
         "A command that times out reports the position of another."),
     /// A sleeping replica does not look at its connections.
-    LostPeerKeepsSleep("lost-peer-keeps-sleep", Script("idle-group"), "sleep", "",
+    LostPeerKeepsSleep("lost-peer-keeps-sleep", Scenario("idle-group"), "sleep", "",
         "Nobody replaces a crashed leader."),
     /// A follower that wakes does not wake its leader.
-    WakeNotSent("wake-not-sent", Script("idle-group"), "sleep", "",
+    WakeNotSent("wake-not-sent", Scenario("idle-group"), "sleep", "",
         "The follower campaigns against a healthy leader."),
     /// The election timer runs on during sleep.
-    SleepKeepsElectionTimer("sleep-keeps-election-timer", Script("idle-group"), "sleep", "",
+    SleepKeepsElectionTimer("sleep-keeps-election-timer", Scenario("idle-group"), "sleep", "",
         "A follower campaigns as soon as it wakes."),
     /// A leader counts sleep as silence of its followers.
-    SleepCountsAsSilence("sleep-counts-as-silence", Script("idle-group"), "sleep", "",
+    SleepCountsAsSilence("sleep-counts-as-silence", Scenario("idle-group"), "sleep", "",
         "The leader steps down as soon as it wakes."),
     /// Sleep extends the lease.
-    SleepExtendsLease("sleep-extends-lease", Script("isolated-sleeper"), "leases", "",
+    SleepExtendsLease("sleep-extends-lease", Scenario("isolated-sleeper"), "leases", "",
         "A leader that was cut off while it slept serves stale reads."),
     /// Sleep counts as an acknowledgement of the next round.
-    SleepConfirmsRead("sleep-confirms-read", Script("isolated-sleeper"), "no_stop", "",
+    SleepConfirmsRead("sleep-confirms-read", Scenario("isolated-sleeper"), "no_stop", "",
         "A leader that wakes serves a read without a quorum."),
     /// A leader sleeps although its timer is near.
-    SleepsWithTimer("sleeps-with-timer", Script("idle-timers"), "sleep", "",
+    SleepsWithTimer("sleeps-with-timer", Scenario("idle-timers"), "sleep", "",
         "A frozen leader delays the timer for longer."),
     /// A full leader seeks a successor among voters that are full too.
-    FullLeaderStaysAwake("full-leader-stays-awake", Script("idle-full-disks"), "sleep", "",
+    FullLeaderStaysAwake("full-leader-stays-awake", Scenario("idle-full-disks"), "sleep", "",
         "Full disks keep all groups awake."),
     /// A sleeping follower does not report that its disk has space again.
-    FreedDiskUnreported("freed-disk-unreported", Script("idle-full-disks"), "sleep", "",
+    FreedDiskUnreported("freed-disk-unreported", Scenario("idle-full-disks"), "sleep", "",
         "A full leader refuses commands that another voter could store."),
     /// A full leader ignores the profiles that arrive while it sleeps.
-    FullSleeperKeepsLead("full-sleeper-keeps-lead", Script("idle-full-disks"), "sleep", "",
+    FullSleeperKeepsLead("full-sleeper-keeps-lead", Scenario("idle-full-disks"), "sleep", "",
         "The first command is refused although another voter has space."),
     /// Sleep does not count as log time.
-    SleepStopsLogTime("sleep-stops-log-time", Script("idle-group"), "sleep", "",
+    SleepStopsLogTime("sleep-stops-log-time", Scenario("idle-group"), "sleep", "",
         "Sessions of an idle group never expire."),
     /// A profile that a peer sends as it falls asleep counts as work.
-    ProfileWakes("profile-wakes", Script("idle-group"), "sleep", "",
+    ProfileWakes("profile-wakes", Scenario("idle-group"), "sleep", "",
         "An idle group never sleeps."),
     /// A leader does not wake when a transfer by priority is due.
-    SleepsOutranked("sleeps-outranked", Script("idle-group"), "sleep", "",
+    SleepsOutranked("sleeps-outranked", Scenario("idle-group"), "sleep", "",
         "Leaders stay unbalanced after a restart."),
     /// A member without a leader sleeps although peers are connected.
-    LeaderlessSleeps("leaderless-sleeps", Script("idle-group"), "sleep", "",
+    LeaderlessSleeps("leaderless-sleeps", Scenario("idle-group"), "sleep", "",
         "A group has no leader until a request arrives."),
     /// A replica sleeps on although a connection's handshake is unfinished.
-    SleepsInHandshake("sleeps-in-handshake", Script("lost-hellos"), "sleep", "",
+    SleepsInHandshake("sleeps-in-handshake", Scenario("lost-hellos"), "sleep", "",
         "A restarted member stays without a leader."),
     /// A leader sleeps without a connected quorum.
-    SleepsWithoutQuorum("sleeps-without-quorum", Script("disconnected-sleeper"), "sleep", "",
+    SleepsWithoutQuorum("sleeps-without-quorum", Scenario("disconnected-sleeper"), "sleep", "",
         "An isolated leader never steps down."),
     /// A leader sleeps although a connected member lacks entries.
-    SleepsAheadOfMember("sleeps-ahead-of-member", Script("idle-slow-disk"), "sleep", "",
+    SleepsAheadOfMember("sleeps-ahead-of-member", Scenario("idle-slow-disk"), "sleep", "",
         "Lost entries are sent again only after a wake-up."),
     /// A replica never wakes by itself.
-    SleepsForever("sleeps-forever", Script("idle-group"), "sleep", "",
+    SleepsForever("sleeps-forever", Scenario("idle-group"), "sleep", "",
         "A missed wake-up is permanent."),
     /// An unfit replica sleeps as long as a fit one.
-    UnfitSleepsLong("unfit-sleeps-long", Script("idle-full-disks"), "sleep", "",
+    UnfitSleepsLong("unfit-sleeps-long", Scenario("idle-full-disks"), "sleep", "",
         "Its recovery is reported minutes late."),
     /// A replica sleeps past the end of the period in which it withholds its priority.
-    SleeperWithholdsPriority("sleeper-withholds-priority", Script("idle-erratic-disks"), "liveness", "",
-        "The preferred leader takes over minutes late."),
+    SleeperWithholdsPriority("sleeper-withholds-priority", Scenario("idle-erratic-disks"), "liveness",
+        "", "The preferred leader takes over minutes late."),
     /// A follower obeys the same `Sleep` twice.
-    RepeatedSleep("repeated-sleep", Script("idle-group"), "sleep", "",
+    RepeatedSleep("repeated-sleep", Scenario("idle-group"), "sleep", "",
         "A duplicate undoes a wake-up."),
     /// Every follower of a lost leader campaigns first.
-    FailoverUnranked("failover-unranked", Script("idle-group"), "sleep", "",
+    FailoverUnranked("failover-unranked", Scenario("idle-group"), "sleep", "",
         "Votes split when a host fails."),
     /// Neither the pre-vote nor the `Wake` of a member without a leader wakes its peers.
-    LeaderlessIgnored("leaderless-ignored", Script("idle-learner"), "sleep", "",
+    LeaderlessIgnored("leaderless-ignored", Scenario("idle-learner"), "sleep", "",
         "A learner that misses its `Sleep` stays without a leader."),
     /// A replica falls asleep without a last hello and profile.
-    NoLastHello("no-last-hello", Script("idle-group"), "sleep", "",
+    NoLastHello("no-last-hello", Scenario("idle-group"), "sleep", "",
         "The leader acts on outdated priorities and free space."),
     /// A sleeping leader ignores a higher priority.
-    LastProfileIgnored("last-profile-ignored", Script("idle-group"), "sleep", "",
+    LastProfileIgnored("last-profile-ignored", Scenario("idle-group"), "sleep", "",
         "Leaders do not return to a restarted host."),
     /// A leader whose files were deleted accepts commands.
-    DetachedLeaderWrites("detached-leader-writes", Script("restricted-leader"), "notices", "",
+    DetachedLeaderWrites("detached-leader-writes", Scenario("restricted-leader"), "notices", "",
         "Acknowledged commands are lost at its restart."),
     /// A single command is accepted although the quota is reached.
-    QuotaUsageIgnored("quota-usage-ignored", Script("restricted-leader"), "notices", "",
+    QuotaUsageIgnored("quota-usage-ignored", Scenario("restricted-leader"), "notices", "",
         "The state grows without limit."),
     /// A run is appended although the quota is reached.
-    RunIgnoresQuota("run-ignores-quota", Script("restricted-leader"), "notices", "",
+    RunIgnoresQuota("run-ignores-quota", Scenario("restricted-leader"), "notices", "",
         "The state grows without limit under load."),
     /// A group's memory limit does not reach its core.
-    MemoryLimitIgnored("memory-limit-ignored", Script("restricted-leader"), "notices", "",
+    MemoryLimitIgnored("memory-limit-ignored", Scenario("restricted-leader"), "notices", "",
         "Busy groups exceed their host's memory."),
     /// The writes during a measurement count as free space.
-    MeasurementForgetsWrites("measurement-forgets-writes", Script("restricted-leader"), "notices", "",
-        "A leader accepts more than its volume holds."),
+    MeasurementForgetsWrites("measurement-forgets-writes", Scenario("restricted-leader"), "notices",
+        "", "A leader accepts more than its volume holds."),
     /// A leader sleeps although the application prevents it.
-    SleepsWithLeaderTask("sleeps-with-leader-task", Script("kept-awake"), "notices", "",
+    SleepsWithLeaderTask("sleeps-with-leader-task", Scenario("kept-awake"), "notices", "",
         "A leader task outlasts a lost quorum."),
     /// A planned change of leader does not wait for the leader tasks.
-    TransferIgnoresTask("transfer-ignores-task", Script("finishing-task"), "notices", "",
+    TransferIgnoresTask("transfer-ignores-task", Scenario("finishing-task"), "notices", "",
         "A leader task runs on two nodes at once."),
     /// Trimming keeps the trailing window.
-    TrimKeepsWindow("trim-keeps-window", Script("trimmed-log"), "notices", "",
+    TrimKeepsWindow("trim-keeps-window", Scenario("trimmed-log"), "notices", "",
         "Idle groups fill their host's volume."),
     /// A replica lets its driver delay a batch that a read waits for.
-    ReadAwaitsNoBatch("read-awaits-no-batch", Script("delayed-inputs"), "delays", "",
+    ReadAwaitsNoBatch("read-awaits-no-batch", Scenario("delayed-inputs"), "delays", "",
         "The read waits for the driver's next tick."),
     /// A node without a leader may be delayed although requests wait.
-    RequestDeadlineDelayed("request-deadline-delayed", Script("delayed-inputs"), "answers", "",
+    RequestDeadlineDelayed("request-deadline-delayed", Scenario("delayed-inputs"), "answers", "",
         "Requests outlast their timeouts on a busy host."),
     /// Any deadline counts as the end of a sleep.
-    AwakeReplicaDelayed("awake-replica-delayed", Script("delayed-inputs"), "answers", "",
+    AwakeReplicaDelayed("awake-replica-delayed", Scenario("delayed-inputs"), "answers", "",
         "A busy host delays heartbeats and timeouts."),
     /// A node that finds a second restore stays ready.
     SiblingIgnored("sibling-ignored", Clusters, "one_cluster", "",
@@ -856,7 +857,7 @@ mutants! {
     AliasBlocksBootstrap("alias-blocks-bootstrap", Clusters, "one_cluster", "",
         "The cluster is never bootstrapped."),
     /// Backups that resume after a restart count as a single one.
-    ResumedBackupIsAlone("resumed-backup-is-alone", Script("resumed-backups"), "backups", "",
+    ResumedBackupIsAlone("resumed-backup-is-alone", Scenario("resumed-backups"), "backups", "",
         "The first backup to finish makes the others start again."),
     /// A follower redirects a command that it was asked to forward.
     ForwardRequestIgnored("forward-request-ignored", Clusters, "forwarding", "",
@@ -997,7 +998,7 @@ mutants! {
     DistantReportsIgnored("distant-reports-ignored", Clusters, "slow_cluster", "",
         "A leader finds no successor among distant voters."),
     /// On a full disk, the reset after an installed snapshot shares its write with entries.
-    ResetAwaitsSpace("reset-awaits-space", Script("full-after-install"), "full_disk", "",
+    ResetAwaitsSpace("reset-awaits-space", Scenario("full-after-install"), "full_disk", "",
         "The follower never frees its old log."),
     /// On a full disk, a compaction shares its write with entries.
     CompactionAwaitsSpace("compaction-awaits-space", Clusters, "full_disk", "",

@@ -130,6 +130,8 @@ fn mutants_refer_to_existing_checkers_and_pitfalls() {
         assert!(files.iter().any(known), "no checker is called {}", row.judge);
         let entry = format!("| {} |", row.pitfall);
         assert!(row.pitfall.is_empty() || pitfalls.contains(&entry), "{}", row.pitfall);
+        let needs_scenario = matches!(row.ground, Ground::Scenario(_));
+        assert_eq!(row.scenario().is_some(), needs_scenario, "{}", row.name);
         assert_eq!(row.ground == Ground::Log, row.judge == "log", "{}", row.name);
     }
 }
