@@ -34,19 +34,11 @@ impl CrashPoints {
     /// Tries a few cases of each script.
     pub const SMOKE: Self = Self { every: 16, choices_max: 5, downs_max: 1 };
 
-    /// Runs all scripts on `threads` threads. The reports do not depend on the number of threads.
+    /// Runs a share of the crash points of all scripts on `threads` threads. Each script has a
+    /// report, which does not depend on the number of threads.
     ///
     /// `keep_going` receives the progress and stops the run by returning `false`.
     pub fn run(
-        &self,
-        threads: usize,
-        keep_going: impl Fn(&Progress) -> bool + Sync,
-    ) -> Vec<ScriptReport> {
-        self.run_part(Part::WHOLE, threads, keep_going)
-    }
-
-    /// Like [`run`](Self::run), for a share of the crash points. Each script is in the result.
-    pub fn run_part(
         &self,
         part: Part,
         threads: usize,

@@ -26,7 +26,7 @@ pub(super) fn run(args: &Sim) -> Result<(), Failure> {
     let stop = progress::interrupted()?;
     let bar = progress::bar(None);
     let started = Instant::now();
-    let reports = points.run_part(args.part, args.threads(), |progress| {
+    let reports = points.run(args.part, args.threads(), |progress| {
         bar.set_position(progress.cases);
         bar.set_message(format!(
             "runs; {}: {} of {} crash points, {} failed",

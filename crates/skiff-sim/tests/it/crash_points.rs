@@ -24,7 +24,7 @@ fn a_power_cut_loses_nothing_in_any_script_long_form() {
 }
 
 fn cut_power_in_every_script(sample: CrashPoints) {
-    let reports = sample.run(2, |_| true);
+    let reports = sample.run(Part::WHOLE, 2, |_| true);
     let names: Vec<&str> = reports.iter().map(|report| report.script).collect();
     assert_eq!(names, scripts());
     for report in &reports {
