@@ -10,7 +10,6 @@ pub mod sim;
 /// The Git commit of this build, or `unknown`.
 pub const COMMIT: &str = env!("SKIFF_COMMIT");
 
-/// Internal: whether this build is optimised. `debug_assertions` cannot tell, because the
+/// Whether this build is optimised. `debug_assertions` cannot tell, because the
 /// workspace's debug profile disables them.
-#[doc(hidden)]
 pub const IS_OPTIMISED: bool = !matches!(env!("SKIFF_OPT_LEVEL").as_bytes(), b"0");

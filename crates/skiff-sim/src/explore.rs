@@ -28,7 +28,7 @@ mod trace;
 mod usage;
 
 pub use self::{
-    bounds::{Bounds, Budget, UNLIMITED},
+    bounds::{Bounds, Budget},
     report::{End, Report, Violation},
 };
 use self::{member::Setup, search::Search};

@@ -8,21 +8,21 @@
 //! - [`SimPlan`] describes, executes, traces and minimises a run.
 //! - [`Campaign`] runs many seeds in parallel and counts the states [`Reached`].
 //! - [`linearizability`] checks a history against any model. It is independent of the simulator.
-//! - [`crash_points`] cuts the power at every point of short scripted runs.
-//! - [`explore`] tries every order of events in a small cluster, breadth first.
-//! - [`mutants`] lists deliberate bugs in Skiff that the simulator must detect.
 #![warn(clippy::print_stdout)]
 
 mod campaign;
 mod check;
 mod checker;
+#[doc(hidden)]
 pub mod crash_points;
 mod erased;
+#[doc(hidden)]
 pub mod explore;
 mod failure;
 mod hash;
 pub mod linearizability;
 mod machine;
+#[doc(hidden)]
 pub mod mutants;
 mod parallel;
 mod part;
@@ -40,6 +40,7 @@ mod world;
 pub use campaign::Campaign;
 pub use check::{Cause, Check, Finding, Rng};
 pub use failure::Failure;
+#[doc(hidden)]
 pub use part::{InvalidPart, Part};
 pub use plan::{Limits, Mode, SimPlan};
 pub use reached::Reached;

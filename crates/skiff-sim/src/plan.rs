@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::node_settings::NodeSettings;
+#[doc(hidden)]
+pub use self::scenarios::Scenario;
 pub use self::{
     action::{Action, Restriction},
     calls::{ClientCall, CommandKind, PlannedSession, Request, SessionCall},
@@ -28,7 +30,6 @@ pub use self::{
     generator::Limits,
     knobs::{ClockKnobs, Forming, Knobs, MarkKnobs, SnapshotKnobs},
     permanent_fault::PermanentFault,
-    scenarios::Scenario,
 };
 
 /// A millisecond, in nanoseconds.

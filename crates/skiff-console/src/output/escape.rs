@@ -26,8 +26,7 @@ pub fn quoted(word: impl AsRef<OsStr>) -> String {
     }
 }
 
-/// `cmd.exe` knows only double quotation marks, which PowerShell accepts too. Internal.
-#[doc(hidden)]
+/// `cmd.exe` knows only double quotation marks, which PowerShell accepts too.
 pub fn quoted_for_windows(word: &str) -> String {
     // PowerShell interprets these between double quotation marks, so they need its own form.
     if word.contains(['$', '`', '"', '“', '”', '„']) {

@@ -6,7 +6,7 @@ use skiff_replica::core::Options;
 pub type Budget = u8;
 
 /// A budget without a limit.
-pub const UNLIMITED: Budget = Budget::MAX;
+pub(super) const UNLIMITED: Budget = Budget::MAX;
 
 /// The limits of a search. Within them, every order of events is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

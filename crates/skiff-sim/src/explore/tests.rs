@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_replica::core::Options;
 
-use super::{Bounds, UNLIMITED, member::Setup, memo::Memo, state::State};
+use super::{Bounds, bounds::UNLIMITED, member::Setup, memo::Memo, state::State};
 
 /// The number of states to compare. One-off runs have compared tens of times as many.
 const STATES: usize = 3_000;

@@ -330,8 +330,7 @@ pub enum Damage {
 impl Damage {
     /// Returns `true` if this corrupts bytes within a file, which can happen while the file is in
     /// use.
-    #[must_use]
-    pub const fn is_of_bytes(self) -> bool {
+    pub(crate) const fn is_of_bytes(self) -> bool {
         matches!(self, Self::FlipBit | Self::ZeroSector)
     }
 }

@@ -68,8 +68,7 @@ impl Scenario {
     ];
 
     /// Looks up a scenario by name.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|scenario| scenario.name == name)
     }
 
