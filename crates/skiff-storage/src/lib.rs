@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout)]
 
-mod compat;
 pub mod conformance;
 mod error;
 mod feed;
@@ -12,7 +11,6 @@ mod snapshot;
 mod span;
 mod store;
 
-pub use compat::{Hole, Room};
 #[doc(hidden)]
 pub use error::StoreCause;
 pub use error::StoreError;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use skiff_core::{HardState, Index, NodeId, Position, Term, Write};
 use skiff_wal::{
     Opened,
-    disk::sim::{Fate, SECTOR, SimDisk, Unsynced},
+    disk::sim::{CrashOutcome, SECTOR, SimDisk, Unsynced},
 };
 
 use crate::{
@@ -100,7 +100,7 @@ impl Harness {
         };
         self.disk.crash(|unsynced: &Unsynced| match next() {
             true => unsynced.tear(SECTOR, |_| next()),
-            false => Fate::Drop,
+            false => CrashOutcome::Drop,
         });
         self.past.extend(states.iter().cloned());
         match is_durable {

@@ -20,8 +20,6 @@ use std::{
 };
 
 use self::state::{DirOp, Pending, State};
-/// The former name of [`CrashOutcome`].
-pub use self::unsynced::CrashOutcome as Fate;
 pub use self::{
     file::SimFile,
     image::Image,
