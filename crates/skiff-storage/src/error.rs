@@ -1,6 +1,6 @@
 //! Storage errors.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use skiff_core::{Index, Position};
 use thiserror::Error;
@@ -66,8 +66,8 @@ pub enum StoreError {
     Locked {
         /// The directory.
         path: PathBuf,
-        /// The lock's holder, such as "process 123" or "another process".
-        holder: String,
+        /// The lock's holder.
+        holder: LockHolder,
     },
     /// Stored data is corrupt.
     #[error(
@@ -156,6 +156,28 @@ pub enum StoreError {
     },
 }
 
+/// The holder of the lock on a store, in [`StoreError::Locked`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LockHolder {
+    /// This process. The holder may be a node that has stopped, and is still closing its files.
+    ThisProcess,
+    /// The process with this ID.
+    Process(u32),
+    /// Any other holder, with a description such as "another process".
+    Other(String),
+}
+
+impl fmt::Display for LockHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ThisProcess => f.write_str("this process already"),
+            Self::Process(id) => write!(f, "process {id}"),
+            Self::Other(description) => f.write_str(description),
+        }
+    }
+}
+
 /// What a [`StoreError`] means for the caller. Every reaction to an error matches on this
 /// exhaustively, so that a new cause is considered in each. Internal; not a stable API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,26 +205,14 @@ fn at_index(index: Option<Index>) -> String {
 }
 
 /// A node whose last handle is dropped closes its files in the background.
-fn restart_hint(holder: &str) -> &'static str {
-    match holder == StoreError::THIS_PROCESS {
-        true => ", and to restart a node, call `stop().await` on it first",
-        false => "",
+const fn restart_hint(holder: &LockHolder) -> &'static str {
+    match holder {
+        LockHolder::ThisProcess => ", and to restart a node, call `stop().await` on it first",
+        LockHolder::Process(_) | LockHolder::Other(_) => "",
     }
 }
 
 impl StoreError {
-    /// Internal. The holder of a [lock](Self::Locked) that this process has taken itself. The variant
-    /// cannot gain a field for that.
-    #[doc(hidden)]
-    pub const THIS_PROCESS: &str = "this process already";
-
-    /// Internal. Whether this process holds the lock that it has failed to take.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_locked_by_this_process(&self) -> bool {
-        matches!(self, Self::Locked { holder, .. } if holder == Self::THIS_PROCESS)
-    }
-
     /// Creates an [`Io`](Self::Io) error. `action` is a verb, as in "cannot *write* …".
     pub fn io(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { action, path: path.into(), source: Arc::new(source) }

@@ -13,7 +13,7 @@ mod store;
 
 #[doc(hidden)]
 pub use error::StoreCause;
-pub use error::StoreError;
+pub use error::{LockHolder, StoreError};
 pub use feed::FeedStore;
 pub use identity::{Identity, InstanceId, OnLostData, Opening, Standing, Successor};
 pub use memory::MemoryPersistence;

@@ -15,7 +15,7 @@ use skiff_core::{Entry, HardState, Index, Position, Run, RunQueue, Write};
 
 use self::snapshots::{MemorySnapshots, Snapshots};
 use crate::{
-    error::StoreError,
+    error::{LockHolder, StoreError},
     feed::{FeedStore, MemoryFeed},
     identity::{Identity, Opening, Successor},
     recovered::Recovered,
@@ -145,7 +145,7 @@ struct Held(Arc<Node>);
 impl Held {
     fn of(node: &Arc<Node>) -> Result<Self, StoreError> {
         if node.is_open.swap(true, Ordering::AcqRel) {
-            let holder = "another node in this process".to_owned();
+            let holder = LockHolder::Other("another node in this process".to_owned());
             return Err(StoreError::Locked { path: PathBuf::from("the in-memory store"), holder });
         }
         Ok(Self(Arc::clone(node)))

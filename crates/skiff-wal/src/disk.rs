@@ -10,7 +10,7 @@ pub mod sim;
 
 use std::{io, path::PathBuf};
 
-use skiff_storage::StoreError;
+use skiff_storage::{LockHolder, StoreError};
 use thiserror::Error;
 
 use crate::platform;
@@ -202,9 +202,9 @@ pub trait DiskFile: Send + Sync + 'static {
 /// An error from [`Disk::lock`].
 #[derive(Debug, Error)]
 pub enum LockError {
-    /// The lock is held. The string describes the holder, such as "process 123".
+    /// The lock is held.
     #[error("in use by {0}")]
-    Held(String),
+    Held(LockHolder),
     /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -57,8 +57,8 @@ use std::{
 };
 
 use skiff_storage::{
-    DiskSpace, Identity, LogReader, MissingData, OnLostData, Opening, Persistence, Standing,
-    StoreError, StoreReserve,
+    DiskSpace, Identity, LockHolder, LogReader, MissingData, OnLostData, Opening, Persistence,
+    Standing, StoreError, StoreReserve,
 };
 
 pub use self::extract::Inspection;
@@ -469,7 +469,7 @@ impl Claim {
         if earlier == Some(Usage::Claimed) {
             return Err(StoreError::Locked {
                 path: journal.group_dir(group),
-                holder: StoreError::THIS_PROCESS.to_owned(),
+                holder: LockHolder::ThisProcess,
             });
         }
         Ok(Self { journal: journal.clone(), group, is_first: earlier.is_none() })

@@ -39,7 +39,8 @@ use std::{
 
 use skiff::{
     Builder, Node, NodeError, NodeStanding, ReplicaError, ReplicaStartError, Role, Snapshots,
-    StartError, Status, Tls, storage::StoreError,
+    StartError, Status, Tls,
+    storage::{LockHolder, StoreError},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -404,7 +405,7 @@ fn is_engine_full(failure: &Failure) -> bool {
 /// directory's lock.
 fn is_locked_by_this_process(failure: &Failure) -> bool {
     let Some(StartError::Store(error)) = failure.error.downcast_ref() else { return false };
-    error.is_locked_by_this_process()
+    matches!(error, StoreError::Locked { holder: LockHolder::ThisProcess, .. })
 }
 
 /// Converts a startup error, adding a remedy where the library's message has none.

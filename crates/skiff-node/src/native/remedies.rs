@@ -3,7 +3,7 @@
 
 use skiff::{
     NodeError, OptionsError, ReplicaError, ReplicaStartError, StartError,
-    storage::StoreError,
+    storage::{LockHolder, StoreError},
     tls::TlsError,
     transport::{ConnectionError, TransportError},
 };
@@ -73,7 +73,7 @@ pub(crate) fn stop(error: &NodeError) -> String {
 
 pub(crate) fn store(error: &StoreError) -> String {
     match error {
-        StoreError::Locked { path, holder } if holder == StoreError::THIS_PROCESS => format!(
+        StoreError::Locked { path, holder: LockHolder::ThisProcess } => format!(
             "{} is in use by another node of this process: await node.stop() on that node first, \
              for example before a hot reload, or give each node its own dataDir",
             path.display()

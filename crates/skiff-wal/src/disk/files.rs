@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use skiff_storage::StoreError;
+use skiff_storage::LockHolder;
 
 use super::{Disk, DiskFile, LockError, Space, late_writer::LateWriter};
 use crate::{
@@ -275,15 +275,15 @@ pub(crate) fn sync_ancestors(dir: &Path, is_new: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Describes the lock holder, using the process ID in the lock file.
-fn holder(directory: &Directory) -> String {
+/// Identifies the lock holder, using the process ID in the lock file.
+fn holder(directory: &Directory) -> LockHolder {
     let mut text = String::new();
     let file = directory.open_file(LOCK, Access::Read);
     let read = file.and_then(|file| file.take(20).read_to_string(&mut text));
     match read.ok().and_then(|_| text.trim().parse::<u32>().ok()) {
-        Some(pid) if pid == process::id() => StoreError::THIS_PROCESS.to_owned(),
-        Some(pid) => format!("process {pid}"),
-        None => "another process".to_owned(),
+        Some(pid) if pid == process::id() => LockHolder::ThisProcess,
+        Some(pid) => LockHolder::Process(pid),
+        None => LockHolder::Other("another process".to_owned()),
     }
 }
 

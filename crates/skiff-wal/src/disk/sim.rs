@@ -19,6 +19,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use skiff_storage::LockHolder;
+
 use self::state::{DirOp, Pending, State};
 pub use self::{
     file::SimFile,
@@ -140,7 +142,7 @@ impl Disk for SimDisk {
     fn lock(&self) -> Result<SimLock, LockError> {
         let mut state = self.state();
         if state.holder.is_some() {
-            return Err(LockError::Held("another simulated node".to_owned()));
+            return Err(LockError::Held(LockHolder::Other("another simulated node".to_owned())));
         }
         state.is_removed = false;
         state.holders += 1;

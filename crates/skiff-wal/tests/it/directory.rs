@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, NodeId, Payload, Term, Write};
 use skiff_storage::{
-    Done, OnLostData, Opening, Persistence, SnapshotMeta, SnapshotStore, Standing, Store,
-    StoreError,
+    Done, LockHolder, OnLostData, Opening, Persistence, SnapshotMeta, SnapshotStore, Standing,
+    Store, StoreError,
 };
 use skiff_wal::{
     DiskPersistence, FORMAT, Log,
@@ -79,7 +79,7 @@ fn second_open_reports_the_lock_holder() {
     let StoreError::Locked { path, holder } = open_error(dir.path()) else {
         panic!("not locked");
     };
-    assert_eq!((path.as_path(), holder.as_str()), (dir.path(), "this process already"));
+    assert_eq!((path.as_path(), holder), (dir.path(), LockHolder::ThisProcess));
     drop(store);
     drop(open(dir.path()));
 }

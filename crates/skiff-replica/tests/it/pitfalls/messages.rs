@@ -5,7 +5,7 @@ use std::{env, fs, path::Path};
 use skiff_replica::{
     Index, InstanceId, Position, Refusal, ReplicaError, StartError, Term, Waiting,
     core::{self, Fatal, NodeId},
-    storage::StoreError,
+    storage::{LockHolder, StoreError},
     transport::TransportError,
 };
 
@@ -38,7 +38,7 @@ fn stores() -> Vec<StoreError> {
         StoreError::TooManyFiles { path: path() },
         StoreError::HeldOpen { path: path() },
         StoreError::Poisoned { reason: reason() },
-        StoreError::Locked { path: path(), holder: "process 123".into() },
+        StoreError::Locked { path: path(), holder: LockHolder::Process(123) },
         StoreError::Corrupt {
             path: "data/a/log-1".into(),
             offset: 512,
