@@ -40,7 +40,9 @@ impl GroupCopy {
         };
         let is_lost = stored.standing == Standing::Lost;
         if is_lost {
-            host.remarks().iter().for_each(|remark| output::note(output::escaped(remark)));
+            for remark in host.remarks() {
+                output::note(output::escaped(&remark.to_string()));
+            }
             let mut files = dir.join("journal").read_dir()?.flatten();
             if files.any(|it| it.file_name().to_string_lossy().starts_with("aside-")) {
                 output::note(format_args!(

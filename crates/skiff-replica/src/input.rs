@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
-use skiff_storage::{DiskSpace, Recovered, SnapshotInfo};
+use skiff_storage::{DiskSpace, Recovered, Remark, SnapshotInfo};
 use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
 
 #[cfg(doc)]
@@ -141,7 +141,7 @@ pub enum Input {
     BegunAnew {
         /// The new store's notices for the operator, and the state machine's contents on opening.
         /// After an error the store is unchanged.
-        result: Result<(Vec<String>, Opened), NotMended>,
+        result: Result<(Vec<Remark>, Opened), NotMended>,
     },
     /// Completes a [`Job::Capture`].
     Captured {

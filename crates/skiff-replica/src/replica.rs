@@ -160,7 +160,9 @@ impl Replica {
         let name = identity.name.clone();
         let mut local = Local::new(now, settings, policy, identity);
         // Remarks are findings from opening the store, such as a torn write or a corrupt snapshot.
-        log.remarks.iter().cloned().chain(remarks).for_each(|text| local.emit(Event::Remark(text)));
+        for text in log.remarks.iter().map(ToString::to_string).chain(remarks) {
+            local.emit(Event::Remark(text));
+        }
         // This tells subscribers that the stored state was read, ahead of the events of the start
         // below. Events are only queued, so none is delivered if the start fails.
         local.emit(Event::Loaded);

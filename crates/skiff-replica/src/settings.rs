@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use skiff_core::{Config, Index, Membership, NodeId};
 use skiff_storage::{
-    Identity, OnLostData, Recovered, SnapshotInfo, SnapshotMeta, SnapshotStore, Standing,
+    Identity, OnLostData, Recovered, Remark, SnapshotInfo, SnapshotMeta, SnapshotStore, Standing,
     StoreError,
 };
 
@@ -332,7 +332,8 @@ impl Start {
             && let Err(error) = self.base_snapshot()
         {
             self.identity.standing = Standing::Lost;
-            self.log = Recovered { remarks: vec![error.to_string()], ..Recovered::default() };
+            let remarks = vec![Remark::Other(error.to_string())];
+            self.log = Recovered { remarks, ..Recovered::default() };
         }
         self
     }

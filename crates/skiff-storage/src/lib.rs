@@ -17,7 +17,7 @@ pub use error::{LockHolder, StoreError};
 pub use feed::FeedStore;
 pub use identity::{Identity, InstanceId, OnLostData, Opening, Standing, Successor};
 pub use memory::MemoryPersistence;
-pub use recovered::{Gap, Recovered};
+pub use recovered::{Gap, Recovered, Remark};
 pub use skiff_core::{Entry, Write};
 pub use snapshot::{
     SnapshotContent, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore,

@@ -1,6 +1,6 @@
 //! What a log store found when it was opened.
 
-use std::path::PathBuf;
+use std::{fmt, path::PathBuf};
 
 use skiff_core::{Entry, HardState, Index, LogTime, Membership, Payload, Position, Term};
 
@@ -31,7 +31,42 @@ pub struct Recovered {
     pub holes: Vec<Gap>,
     /// Warnings for the operator, one sentence each, for example about a torn write.
     #[doc(alias = "warnings")]
-    pub remarks: Vec<String>,
+    pub remarks: Vec<Remark>,
+}
+
+/// A warning from opening a store. It is displayed as one sentence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remark {
+    /// Synced data is corrupt, and valid data follows it. If entries were lost, a [`Gap`] has the
+    /// same location and reason.
+    Corruption {
+        /// The corrupt file.
+        path: PathBuf,
+        /// The byte offset of the corruption.
+        offset: u64,
+        /// A description of the corruption.
+        reason: String,
+    },
+    /// The record of where the log ends is missing or corrupt, so a lost tail would go unnoticed.
+    UnverifiedEnd(String),
+    /// The last write was recognisable but incomplete, and was dropped.
+    TornWrite(String),
+    /// Any other warning.
+    Other(String),
+}
+
+impl fmt::Display for Remark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Corruption { path, offset, reason } => {
+                write!(f, "{} is corrupt at byte {offset}: {reason}", path.display())
+            }
+            Self::UnverifiedEnd(text) | Self::TornWrite(text) | Self::Other(text) => {
+                f.write_str(text)
+            }
+        }
+    }
 }
 
 /// A gap in the log: a range of entries lost to corruption. By the Log Matching Property

@@ -29,7 +29,7 @@ pub(crate) mod walk;
 use std::{collections::BTreeMap, io};
 
 use skiff_core::Index;
-use skiff_storage::{Recovered, Standing, StoreError};
+use skiff_storage::{Recovered, Remark, Standing, StoreError};
 
 use self::{
     repair::RepairFiles,
@@ -156,7 +156,8 @@ pub(crate) fn recover_to<D: Disk>(
             if !log_files.is_unwritten(&end) {
                 return Err(log_files.unreadable(failure));
             }
-            unread.push(format!("data after the end of the log cannot be read: {failure}"));
+            let text = format!("data after the end of the log cannot be read: {failure}");
+            unread.push(Remark::Other(text));
         }
         // A log always has a batch, because its first open marker is synced before its creation
         // counts as complete.
@@ -376,11 +377,13 @@ impl<D: Disk> LogFiles<'_, D> {
         last: BatchHeader,
         end: Place,
         highest: u64,
-        remarks: Vec<String>,
+        remarks: Vec<Remark>,
     ) -> Recovery {
         let mut recovered = replay.recovered;
         for Corruption { path, offset, reason } in &replay.corruptions {
-            recovered.remarks.push(remark::corruption(path, *offset, reason));
+            let remark =
+                Remark::Corruption { path: path.clone(), offset: *offset, reason: reason.clone() };
+            recovered.remarks.push(remark);
         }
         recovered.remarks.extend(remarks);
         // A large write spans several batches, and only the last carries its term. A crash between
@@ -403,9 +406,8 @@ impl<D: Disk> LogFiles<'_, D> {
                 // header may be incomplete in the last case.
                 obsolete.push(found.name.clone());
             } else {
-                recovered
-                    .remarks
-                    .push(format!("{} belongs to another log and is ignored", found.name));
+                let text = format!("{} belongs to another log and is ignored", found.name);
+                recovered.remarks.push(Remark::Other(text));
             }
         }
         for (number, found) in self.repairs {

@@ -42,7 +42,10 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Index, Instant, Refused, ReplicaError, StartError, Token, storage::FeedStore};
+use skiff_replica::{
+    Index, Instant, Refused, ReplicaError, StartError, Token,
+    storage::{FeedStore, Remark},
+};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -219,7 +222,7 @@ pub(crate) struct MachineLane {
     clock: Clock,
     task: MachineHandle,
     /// Opens a deferred state machine, once the node's old files are quarantined.
-    opener: Option<oneshot::Sender<Vec<String>>>,
+    opener: Option<oneshot::Sender<Vec<Remark>>>,
     files: Arc<FileCheck>,
     /// The batches in flight, oldest first.
     batches: VecDeque<BatchInFlight>,
@@ -376,7 +379,7 @@ impl MachineLane {
     }
 
     /// Takes the sender that opens a deferred state machine. It carries the store's warnings.
-    pub(super) const fn take_opener(&mut self) -> Option<oneshot::Sender<Vec<String>>> {
+    pub(super) const fn take_opener(&mut self) -> Option<oneshot::Sender<Vec<Remark>>> {
         self.opener.take()
     }
 

@@ -9,7 +9,7 @@
 //! committed entry. Only then are the files quarantined.
 
 use skiff_core::{Node, NodeId};
-use skiff_storage::{Identity, InstanceId, Recovered, SnapshotInfo, Standing};
+use skiff_storage::{Identity, InstanceId, Recovered, Remark, SnapshotInfo, Standing};
 
 use super::{Bootstrap, restart::check_empty};
 use crate::{
@@ -42,7 +42,8 @@ impl Bootstrap {
         snapshot: Option<&SnapshotInfo>,
         cx: &mut Context,
     ) -> Result<(), StartError> {
-        let mut reason = log.remarks.join("; ");
+        let remarks: Vec<_> = log.remarks.iter().map(Remark::to_string).collect();
+        let mut reason = remarks.join("; ");
         if reason.is_empty() {
             "the data directory is stale".clone_into(&mut reason);
         }
@@ -91,7 +92,7 @@ impl Bootstrap {
     /// changed.
     pub(crate) fn quarantined(
         &mut self,
-        remarks: Vec<String>,
+        remarks: Vec<Remark>,
         machine: Opened,
         local: &mut Local,
     ) -> Result<bool, ReplicaError> {
@@ -100,7 +101,7 @@ impl Bootstrap {
         }
         local.identity.standing = Standing::Fresh;
         check_empty(&machine, local)?;
-        remarks.into_iter().for_each(|remark| local.emit(Event::Remark(remark)));
+        remarks.into_iter().for_each(|remark| local.emit(Event::Remark(remark.to_string())));
         local.emit(Event::BeganAnew { name: local.identity.name.clone(), node: local.id() });
         Ok(true)
     }

@@ -9,7 +9,7 @@ use skiff_core::{
 };
 use skiff_replica::{Event, Input, Job, LinkId, NotMended, Replica, ReplicaError, Settings, Start};
 use skiff_storage::{
-    Gap, Identity, InstanceId, Recovered, SnapshotInfo, SnapshotMeta, Standing, StoreError,
+    Gap, Identity, InstanceId, Recovered, Remark, SnapshotInfo, SnapshotMeta, Standing, StoreError,
 };
 use skiff_transport::{
     self as wire, Body, Envelope, Fetch, Fetched, Found, Hello, Offer, Progress, Signal,
@@ -245,7 +245,7 @@ fn log_gap_and_its_repair_are_reported() {
         events.collect()
     };
     let mut replica = replica(|log| {
-        log.remarks.push("the tail was torn".into());
+        log.remarks.push(Remark::TornWrite("the tail was torn".into()));
         open_gap(log);
     });
     let reported = events(&mut replica);

@@ -12,7 +12,7 @@ use std::{
 
 use skiff_replica::{
     core::{HardState, NodeId, Write},
-    storage::{OnLostData, Opening, StoreError},
+    storage::{OnLostData, Opening, Remark, StoreError},
 };
 use skiff_wal::{
     Log, LogId, Opened, Options,
@@ -284,7 +284,9 @@ impl Run<'_, '_> {
             return Err(format!("recovered {found:?}, expected one of {:?}", self.possible));
         }
         // A false corruption report would make an operator replace a healthy disk.
-        if let Some(remark) = opened.corruption_remark() {
+        let is_corruption =
+            |it: &&Remark| matches!(it, Remark::Corruption { .. } | Remark::UnverifiedEnd(_));
+        if let Some(remark) = opened.recovered.remarks.iter().find(is_corruption) {
             return Err(format!("a power cut was reported as corruption: {remark}"));
         }
         // A node acts on the recovered state, so recovery must have synced all of it.

@@ -15,7 +15,7 @@ use std::{
 
 use skiff_core::{Entry, Index, Write};
 use skiff_storage::{
-    Gap, Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError,
+    Gap, Identity, LogReader, OnLostData, Opening, Recovered, Remark, Standing, StoreError,
 };
 
 use super::{
@@ -91,10 +91,10 @@ impl Inspection {
         let mut table = replay(&journal, &recovered)?;
         if let Some(error) = lost_end {
             table.lose_before(Index(u64::MAX));
-            recovered.remarks.push(format!(
+            recovered.remarks.push(Remark::Other(format!(
                 "{error}. As it is, the host starts only with `rejoin`, which empties all its \
                  logs: first save each group that has no other replica with `Inspection::extract`"
-            ));
+            )));
         }
         for orphan in layout.orphans(&table)? {
             table.set(orphan, Index::ZERO);
@@ -111,7 +111,7 @@ impl Inspection {
 
     /// The corruption and the torn writes in the journal.
     #[must_use]
-    pub fn remarks(&self) -> &[String] {
+    pub fn remarks(&self) -> &[Remark] {
         &self.journal.remarks
     }
 

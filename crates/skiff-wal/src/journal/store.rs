@@ -5,7 +5,8 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use skiff_core::{Entry, Index, Membership, Position, Write};
 use skiff_storage::{
     DiskSpace, Done, FeedStore, Identity, LogReader, LogStore, MissingData, OnLostData, Opening,
-    Persistence, Recovered, Span, Standing, Store, StoreError, StoreReserve, Successor, Written,
+    Persistence, Recovered, Remark, Span, Standing, Store, StoreError, StoreReserve, Successor,
+    Written,
 };
 
 use super::{
@@ -126,7 +127,8 @@ impl GroupLog {
 impl LogStore for GroupLog {
     fn load(&mut self) -> Result<Recovered, StoreError> {
         if self.state().standing == Standing::Lost {
-            return Ok(Recovered { remarks: vec![LOST.to_owned()], ..Recovered::default() });
+            let remarks = vec![Remark::Other(LOST.to_owned())];
+            return Ok(Recovered { remarks, ..Recovered::default() });
         }
         self.reader.shared.logs.load(self.reader.group)
     }
@@ -193,7 +195,7 @@ impl LogStore for GroupLog {
         self.edit(move |_| next)?;
         self.finish_quarantine()?;
         let remark = format!("the previous data is quarantined in {}", aside.display());
-        Ok(Recovered { remarks: vec![remark], ..Recovered::default() })
+        Ok(Recovered { remarks: vec![Remark::Other(remark)], ..Recovered::default() })
     }
 
     fn successor(&self) -> Result<Option<Successor>, StoreError> {

@@ -4,7 +4,7 @@
 use std::{fmt, sync::Arc};
 
 use skiff_core::NodeId;
-use skiff_storage::{Identity, OnLostData, Opening, Recovered, Standing, StoreError};
+use skiff_storage::{Identity, OnLostData, Opening, Recovered, Remark, Standing, StoreError};
 
 use crate::{
     directory::Directory,
@@ -89,7 +89,7 @@ impl<D: Disk> Lost<D> {
     /// Returns an empty log summary with the reason for the loss as a remark.
     #[must_use]
     pub fn recovered(&self) -> Recovered {
-        Recovered { remarks: vec![self.reason.clone()], ..Recovered::default() }
+        Recovered { remarks: vec![Remark::Other(self.reason.clone())], ..Recovered::default() }
     }
 
     /// Returns the directory's snapshots, which may be intact.

@@ -24,7 +24,9 @@
 use std::sync::Arc;
 
 use skiff_core::{Entry, HardState, Index, LogTime, Position};
-use skiff_storage::{Identity, LogReader, OnLostData, Opening, Recovered, Standing, StoreError};
+use skiff_storage::{
+    Identity, LogReader, OnLostData, Opening, Recovered, Remark, Standing, StoreError,
+};
 
 use crate::{
     directory::{Directory, files::Files, quarantine},
@@ -140,7 +142,7 @@ impl<D: Disk> Log<D> {
         }?;
         for name in &files.foreign {
             let remark = format!("{name} is not a Skiff file and is ignored");
-            opened.recovered.remarks.push(remark);
+            opened.recovered.remarks.push(Remark::Other(remark));
         }
         Ok(opened)
     }
@@ -179,7 +181,7 @@ fn quarantine_and_create<D: Disk>(
     let prefix = quarantine::finish(&disk, number)?;
     let mut opened = create(setup, identity, &Files::find(&disk)?)?;
     let remark = format!("the previous data is quarantined in files named {prefix}...");
-    opened.recovered.remarks.push(remark);
+    opened.recovered.remarks.push(Remark::Other(remark));
     Ok(opened)
 }
 

@@ -162,7 +162,8 @@ fn foreign_files_are_preserved_and_reported() {
         let mut store = open(dir.path());
         assert_eq!((store.identity.boot, store.identity.standing), (boot, Standing::Fresh));
         let remarks = store.log.load().unwrap().remarks;
-        let is_reported = |name: &str| remarks.iter().any(|remark| remark.starts_with(name));
+        let is_reported =
+            |name: &str| remarks.iter().any(|remark| remark.to_string().starts_with(name));
         assert!(is_reported("log-1 ") && is_reported("lost+found "), "{remarks:?}");
         assert_eq!(fs::read(dir.path().join("log-1")).unwrap(), b"no segment's name");
     }

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, fs, sync::mpsc};
 
 use skiff_core::NodeId;
 use skiff_storage::{
-    Done, Identity, InstanceId, OnLostData, Opening, Persistence, SnapshotMeta, SnapshotStore,
-    Standing,
+    Done, Identity, InstanceId, OnLostData, Opening, Persistence, Remark, SnapshotMeta,
+    SnapshotStore, Standing,
 };
 use skiff_wal::{
     DiskPersistence, Lost,
@@ -92,7 +92,7 @@ fn lost_directory_stays_locked_and_unchanged() {
         let is_known = !case.starts_with("IDENTITY");
         assert_eq!(lost.identity().instance, INSTANCE.filter(|_| is_known), "{case}");
         assert_eq!(lost.identity().node, NodeId(if is_known { 7 } else { 0 }), "{case}");
-        assert_eq!(lost.recovered().remarks, [error.to_string()]);
+        assert_eq!(lost.recovered().remarks, [Remark::Other(error.to_string())]);
         assert!(
             try_open_with_gaps(&disk, TINY).unwrap_err().to_string().contains("in use"),
             "{case}"
@@ -190,7 +190,7 @@ fn lost_store_is_reset_in_the_same_directory() {
     }
     let mut store = persistence.open(&with_repair()).unwrap();
     assert_eq!(store.identity.standing, Standing::Lost);
-    assert!(store.log.load().unwrap().remarks[0].contains("log is missing"));
+    assert!(store.log.load().unwrap().remarks[0].to_string().contains("log is missing"));
     let write = |store: &mut skiff_storage::Store| {
         let (sender, receiver) = mpsc::channel();
         let done = Done::new(move |result| sender.send(result).unwrap());
@@ -201,7 +201,7 @@ fn lost_store_is_reset_in_the_same_directory() {
     let next =
         Identity { standing: Standing::Fresh, node: NodeId(99), boot: 1, ..store.identity.clone() };
     let rejoined = store.log.begin_anew(&next).unwrap();
-    assert!(rejoined.remarks[0].contains("aside-1-"), "{:?}", rejoined.remarks);
+    assert!(rejoined.remarks[0].to_string().contains("aside-1-"), "{:?}", rejoined.remarks);
     assert_eq!(fs::read(directory.path().join("aside-1-machine-own")).unwrap(), b"data");
     assert!(directory.path().join("aside-1-IDENTITY").exists());
     assert!(foreign.iter().all(|path| path.exists()), "a foreign file was renamed");

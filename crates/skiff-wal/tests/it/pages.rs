@@ -1,7 +1,7 @@
 //! Power cuts that destroy the pages being written, and the detection of a missing tail.
 
 use skiff_core::Write;
-use skiff_storage::StoreError;
+use skiff_storage::{Remark, StoreError};
 use skiff_wal::{
     disk::sim::{CrashOutcome, PAGE, SimDisk},
     inspect::Inspection,
@@ -89,7 +89,8 @@ fn page_destroyed_by_a_power_cut_loses_no_acknowledged_data() {
     crash_at_each_step(&SimDisk::new(), work, |disk, acknowledged| {
         let opened = open(disk, SIZE);
         assert!(Model::of(&opened).last().index.0 >= *acknowledged);
-        let remarks = opened.recovered.remarks.join("; ");
+        let remarks: Vec<_> = opened.recovered.remarks.iter().map(Remark::to_string).collect();
+        let remarks = remarks.join("; ");
         for wrong in ["is corrupt", "SYNCED", "never acknowledged"] {
             assert!(!remarks.contains(wrong), "{remarks}");
         }
@@ -144,7 +145,8 @@ fn a_lost_synced_position_is_reported_once() {
     for is_reported in [true, false] {
         let opened = open(&disk, SIZE);
         assert_eq!(Model::of(&opened), model);
-        assert_eq!(opened.recovered.remarks.concat().contains("SYNCED is missing"), is_reported);
+        let is_about_synced = |it: &Remark| matches!(it, Remark::UnverifiedEnd(text) if text.contains("SYNCED is missing"));
+        assert_eq!(opened.recovered.remarks.iter().any(is_about_synced), is_reported);
     }
 }
 
@@ -170,7 +172,7 @@ fn a_kill_and_a_power_cut_never_destroy_both_copies_of_the_synced_position() {
         disk.kill();
     }
     disk.crash_destroying_pages(|_| CrashOutcome::Drop, |_, _| Some(0));
-    assert_eq!(open(&disk, SIZE).recovered.remarks, [""; 0]);
+    assert_eq!(open(&disk, SIZE).recovered.remarks, []);
 }
 
 #[test]

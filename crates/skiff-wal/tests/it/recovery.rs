@@ -131,7 +131,7 @@ fn torn_and_zeroed_tails() {
             assert_eq!(!remarks.is_empty(), is_reported, "sector {sector}: {remarks:?}");
             drop((opened.log, opened.snapshots));
             let again = open(&disk, 64 << 10).recovered.remarks;
-            assert_eq!(again, Vec::<String>::new(), "the torn write is reported only once");
+            assert_eq!(again, [], "the torn write is reported only once");
         }
     }
 }
@@ -574,7 +574,7 @@ fn segment_from_another_log_is_rejected() {
     disk.put(&segment(70), foreign.clone());
     let opened = open(&disk, TINY);
     assert_eq!(Model::of(&opened), model);
-    assert!(opened.recovered.remarks[0].contains("another log"));
+    assert!(opened.recovered.remarks[0].to_string().contains("another log"));
     let mut log = opened.log;
     (11..=30).for_each(|index| put(&mut log, append(1, index, index + 1)));
     assert_eq!(disk.content(&segment(70)).unwrap(), foreign);

@@ -77,7 +77,7 @@ fn assert_upgrades(old: &SimDisk, entries: u64) {
         drop(opened);
         let opened = open(disk, TINY);
         assert_eq!(Model::of(&opened), model.after(&write));
-        assert_eq!(opened.recovered.remarks, [""; 0]);
+        assert_eq!(opened.recovered.remarks, []);
     });
 }
 

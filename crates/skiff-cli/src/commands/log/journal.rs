@@ -36,7 +36,7 @@ pub(super) fn verify(
     json: bool,
 ) -> Result<(), Failure> {
     let report = Report::of(host, dir, is_in_use, began)?;
-    let mut remarks = host.remarks().to_vec();
+    let mut remarks: Vec<_> = host.remarks().iter().map(ToString::to_string).collect();
     for (remark, groups) in &report.unchecked {
         let groups = list(groups.iter().copied()).unwrap_or_default();
         remarks.push(format!("{remark}; groups: {groups}"));

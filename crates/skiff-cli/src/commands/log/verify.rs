@@ -35,7 +35,8 @@ pub(crate) fn run(diagnosis: &Diagnosis, json: bool) -> Result<(), Failure> {
 pub(super) fn remarks(diagnosis: &Diagnosis) -> Vec<String> {
     let found = diagnosis.examined.as_ref();
     // Gaps are reported separately.
-    let mut remarks = found.map(Examined::remarks_without_gaps).unwrap_or_default();
+    let of_log = found.into_iter().flat_map(Examined::remarks_without_gaps);
+    let mut remarks: Vec<_> = of_log.map(ToString::to_string).collect();
     let strangers = diagnosis.inspection.strangers().iter();
     remarks.extend(strangers.map(|name| format!("{name} is not a log file")));
     if let Some((_, older)) = diagnosis.snapshots.split_last() {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use skiff_replica::{Applier, Input, MachineError, NotMended, Opened, Snapshots};
+use skiff_replica::{Applier, Input, MachineError, NotMended, Opened, Snapshots, storage::Remark};
 use tokio::{
     sync::{RwLock, oneshot},
     task::spawn_blocking,
@@ -136,7 +136,7 @@ impl MachineSlot {
 /// A state machine that is opened after the node's old files have been quarantined.
 pub(crate) struct DeferredOpen {
     /// Receives the store's warnings once the files are quarantined.
-    pub(crate) quarantined: oneshot::Receiver<Vec<String>>,
+    pub(crate) quarantined: oneshot::Receiver<Vec<Remark>>,
     pub(crate) source: MachineSource,
     pub(crate) slot: MachineSlot,
     pub(crate) mailbox: Mailbox,

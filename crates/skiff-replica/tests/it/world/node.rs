@@ -9,8 +9,8 @@ use skiff_replica::{
     Refused, Replica, ReplicaError, Settings, Snapshots, Standing, Start, Token, is_remote,
 };
 use skiff_storage::{
-    Done as WriteDone, MemoryPersistence, OnLostData, Opening, Persistence, Recovered, Store,
-    Written,
+    Done as WriteDone, MemoryPersistence, OnLostData, Opening, Persistence, Recovered, Remark,
+    Store, Written,
 };
 
 use super::{
@@ -206,7 +206,8 @@ impl Node {
         identity.boot -= std::mem::take(&mut self.older);
         if self.is_lost {
             identity.standing = Standing::Lost;
-            log = Recovered { remarks: vec!["the log is gone".to_owned()], ..Recovered::default() };
+            let remarks = vec![Remark::Other("the log is gone".to_owned())];
+            log = Recovered { remarks, ..Recovered::default() };
         }
         let start = Start::of(identity, log, &*store.snapshots, machine.opened_at());
         let start = start.expect("the snapshot loads");

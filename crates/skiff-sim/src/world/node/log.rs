@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use skiff_replica::{
     Input, Job, Opened,
     core::{LoadError, LoadId},
-    storage::{Identity, LogReader, SnapshotStore, StoreError},
+    storage::{Identity, LogReader, Remark, SnapshotStore, StoreError},
 };
 use skiff_wal::{Log, Lost, Options, Reader, Snapshots, disk::sim::SimDisk};
 
@@ -159,7 +159,7 @@ impl LogIo {
     }
 
     /// Quarantines the directory's files. The state machine is stored separately and is unaffected.
-    fn quarantine(&mut self, identity: &Identity) -> Result<Vec<String>, StoreError> {
+    fn quarantine(&mut self, identity: &Identity) -> Result<Vec<Remark>, StoreError> {
         let lost = match &self.directory {
             Directory::Open(log) => log.given_up(),
             Directory::Lost(lost) => lost.clone(),

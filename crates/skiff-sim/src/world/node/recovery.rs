@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff_replica::{
     Index,
-    storage::{LogReader, Recovered, SnapshotStore},
+    storage::{LogReader, Recovered, Remark, SnapshotStore},
 };
 use skiff_wal::{
     Opened,
@@ -72,7 +72,8 @@ pub(super) fn check(
     let is_ahead = newest.is_some_and(|at| log.term_at(at.index) != Some(at.term));
     reached.recoveries += u64::from(opened.identity.boot > 1);
     reached.segments += files.iter().filter(|name| name.starts_with("log-")).count() as u64;
-    reached.torn_tails += u64::from(opened.has_dropped_torn_write());
+    reached.torn_tails +=
+        u64::from(log.remarks.iter().any(|it| matches!(it, Remark::TornWrite(_))));
     reached.holes += log.holes.len() as u64;
     reached.begun_anew += u64::from(is_ahead && log.base.index.0 > 0);
     if cx.checkers.is_relaxed {

@@ -109,7 +109,8 @@ impl Node {
         }
         let id = identity.node;
         let boot = identity.boot;
-        let remarks = log.remarks.join("; ");
+        let remarks: Vec<_> = log.remarks.iter().map(ToString::to_string).collect();
+        let remarks = remarks.join("; ");
         let state = log.hard_state;
         let base = log.base;
         let last = log.last;
