@@ -26,13 +26,10 @@ use std::{
 };
 
 use skiff_replica::{
-    Admission, Index, Input, InstanceId, Lineage, Notice, Opened, Outcome, Policy, Refused,
-    Replica, Settings, Standing, Start, Term,
+    Admission, Input, InstanceId, Lineage, Notice, Opened, Outcome, Policy, Refused, Replica,
+    Settings, Standing, Start, Term,
     core::{Membership, Node, NodeId},
-    storage::{
-        MemoryPersistence, OnLostData, Opening, Persistence, SnapshotInfo, Store, StoreError,
-        Successor,
-    },
+    storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError, Successor},
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
 use skiff_tcp::TcpTransport;
@@ -398,7 +395,6 @@ async fn open(
         rejoin: options.rejoin && !options.bootstrap,
     };
     let dir = options.data_dir.clone();
-    let uses_stubs = options.snapshots_on_demand;
     let open = move || {
         // A half-recovered directory must not be opened: only the recovery can complete it.
         if let Some(dir) = dir.filter(|dir| is_recovery_interrupted(&FileDisk::new(dir))) {
@@ -407,17 +403,6 @@ async fn open(
         let mut store = persistence.open(&opening)?;
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
-        // Earlier releases refuse a directory that has a stub, which is a snapshot without content.
-        // With snapshots on demand off, a full snapshot makes the stubs unnecessary, and deleting
-        // them allows a downgrade.
-        let may_follow_stubs =
-            |newest: &SnapshotInfo| !newest.meta.is_stub() && newest.meta.position.index > Index(1);
-        if !uses_stubs
-            && start.snapshot.as_ref().is_some_and(may_follow_stubs)
-            && start.remarks.is_empty()
-        {
-            let _retried_after_the_next_snapshot = store.snapshots.remove_stubs();
-        }
         let successor = store.log.successor()?;
         // A host starts thousands of groups, most of which cannot have this record.
         let mut former_members = None;

@@ -27,9 +27,6 @@ pub struct Task {
     pub is_stream: bool,
     /// Whether this is a [`Job::Checkpoint`] of a stopped replica. It only shortens the next start.
     pub is_final: bool,
-    /// Whether this is a [`Job::TakeSnapshot`] without snapshots on demand. Once it is stored, the
-    /// driver [removes stubs](skiff_storage::SnapshotStore::remove_stubs).
-    pub removes_stubs: bool,
     /// Whether this is a [`Job::Send`] that must not overtake the log entries sent before it. The
     /// driver passes it to [`send_after_entries`](skiff_transport::Connection::send_after_entries).
     pub follows_entries: bool,

@@ -72,8 +72,8 @@ pub struct SnapshotInfo {
 ///
 /// A store keeps the two newest snapshots and the cluster's initial snapshot at index 1.
 ///
-/// A store that wraps another must also forward `remove_initial` and `remove_stubs`, whose defaults
-/// remove nothing.
+/// A store that wraps another must also forward [`remove_initial`](Self::remove_initial), whose
+/// default removes nothing.
 pub trait SnapshotStore: Send + Sync {
     /// Starts writing a snapshot, which is invisible until it is [finished](SnapshotSink::finish).
     /// May block.
@@ -117,16 +117,6 @@ pub trait SnapshotStore: Send + Sync {
     ///
     /// If the storage fails.
     fn remove_initial(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
-    /// Deletes the [stubs](SnapshotMeta::is_stub), which a full snapshot now covers. Only a store
-    /// that earlier releases refuse while it has a stub needs this. May block.
-    ///
-    /// # Errors
-    ///
-    /// If the storage fails.
-    fn remove_stubs(&self) -> Result<(), StoreError> {
         Ok(())
     }
 

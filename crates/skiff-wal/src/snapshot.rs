@@ -69,12 +69,12 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
     }
 
     fn remove_initial(&self) -> Result<(), StoreError> {
-        self.remove_if(|name| name.index == Index(1))
-    }
-
-    fn remove_stubs(&self) -> Result<(), StoreError> {
+        self.directory.check()?;
         let disk = self.directory.disk();
-        self.remove_if(|name| Source::open(disk, *name).is_ok_and(|it| it.info.meta.is_stub()))
+        let initial = names(disk)?.into_iter().filter(|name| name.index == Index(1));
+        initial.map(Name::file).try_for_each(|file| {
+            disk.remove(&file).map_err(|error| StoreError::io("remove", disk.path(&file), error))
+        })
     }
 
     fn positions(&self) -> Result<Vec<Position>, StoreError> {
@@ -83,14 +83,6 @@ impl<D: Disk> SnapshotStore for Snapshots<D> {
 }
 
 impl<D: Disk> Snapshots<D> {
-    fn remove_if(&self, is_obsolete: impl FnMut(&Name) -> bool) -> Result<(), StoreError> {
-        self.directory.check()?;
-        let disk = self.directory.disk();
-        names(disk)?.into_iter().filter(is_obsolete).map(Name::file).try_for_each(|file| {
-            disk.remove(&file).map_err(|error| StoreError::io("remove", disk.path(&file), error))
-        })
-    }
-
     /// Begins to write a snapshot.
     pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Sink<D>, StoreError> {
         self.directory.check()?;

@@ -173,11 +173,7 @@ impl Driver {
             }
             Job::TakeSnapshot { meta } => {
                 let log = self.storage.reader();
-                // A *stub* is a snapshot without content, which relies on the state machine's own
-                // files. A node that no longer uses stubs deletes them once this snapshot is
-                // stored.
-                let removes_stubs = task.removes_stubs;
-                self.submit(Work::TakeSnapshot { meta, log, removes_stubs });
+                self.submit(Work::TakeSnapshot { meta, log });
             }
             Job::Query { token, query, until } => {
                 // The state machine's task does not have the node's clock, so the deadline is

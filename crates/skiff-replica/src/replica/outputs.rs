@@ -44,11 +44,9 @@ impl Replica {
             _ => false,
         };
         let is_final = matches!((&job, &self.phase), (Job::Checkpoint { .. }, Phase::Stopped));
-        let removes_stubs =
-            matches!(job, Job::TakeSnapshot { .. }) && !self.cx.local.policy.snapshots_on_demand;
         let follows_entries =
             matches!(&job, Job::Send { envelope, .. } if self.is_loss_check(envelope));
-        Some(Task { job, is_repair, is_stream, is_final, removes_stubs, follows_entries })
+        Some(Task { job, is_repair, is_stream, is_final, follows_entries })
     }
 
     fn is_loss_check(&self, envelope: &Envelope) -> bool {

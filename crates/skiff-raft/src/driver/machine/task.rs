@@ -82,7 +82,7 @@ pub(crate) enum Work {
     Restore { content: Bytes, mark: Box<Checkpoint> },
     RestoreSnapshot { position: Position, node: NodeId },
     Checkpoint { mark: Box<Checkpoint>, is_final: bool, ignores_holds: bool },
-    TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, removes_stubs: bool },
+    TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader> },
     StreamSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, streams: BackupStreams },
     CheckFiles,
     Digest { index: Index },
@@ -260,8 +260,8 @@ impl MachineTask {
                 Work::Checkpoint { mark, is_final, ignores_holds } => {
                     last = self.checkpoint(*mark, is_final, ignores_holds).await;
                 }
-                Work::TakeSnapshot { meta, log, removes_stubs } => {
-                    self.take_snapshot(meta, &log, removes_stubs).await;
+                Work::TakeSnapshot { meta, log } => {
+                    self.take_snapshot(meta, &log).await;
                 }
                 Work::StreamSnapshot { meta, log, streams } => {
                     self.stream_snapshot(*meta, &log, streams).await;

@@ -31,15 +31,7 @@ pub(crate) enum SnapshotWork {
     /// Deletes the chunks of a transfer that was abandoned.
     DiscardChunks,
     /// Stores a snapshot of the local state machine.
-    Write {
-        meta: Box<SnapshotMeta>,
-        view: SnapshotWriter,
-        /// Whether to delete the *stubs* afterwards: snapshots without content, which stand for the
-        /// state machine's own files. A node with *snapshots on demand* compacts its log behind
-        /// stubs, and keeps them. Every other node sets this for each snapshot, to delete those
-        /// left from when it had that setting: earlier releases refuse a directory that has one.
-        removes_stubs: bool,
-    },
+    Write { meta: Box<SnapshotMeta>, view: SnapshotWriter },
     /// Ends the task. Closing the queue would not, because the state machine task holds a sender.
     Stop,
 }
@@ -113,7 +105,7 @@ async fn run(
             }
             SnapshotWork::DiscardChunks => discard(std::mem::take(&mut incoming)).await,
             SnapshotWork::Stop => break,
-            SnapshotWork::Write { meta, view, removes_stubs } => {
+            SnapshotWork::Write { meta, view } => {
                 // Remove the finished writes, which would otherwise accumulate in the set.
                 while writing.try_join_next().is_some() {}
                 let store = Arc::clone(&store);
@@ -124,13 +116,8 @@ async fn run(
                     // write must then abort too, because the runtime's shutdown waits for this
                     // thread.
                     let is_wanted = || !aborted.load(Ordering::Relaxed) && !mailbox.is_closed();
-                    let written = catch_store_panic(|| {
-                        let result = write_snapshot(&*store, &meta, view, &is_wanted);
-                        if removes_stubs && result.is_ok() {
-                            let _retried_after_the_next_snapshot = store.remove_stubs();
-                        }
-                        result
-                    });
+                    let written =
+                        catch_store_panic(|| write_snapshot(&*store, &meta, view, &is_wanted));
                     let result = written.unwrap_or_else(Err);
                     mailbox.input(Input::SnapshotTaken { position: meta.position, result });
                 };
@@ -225,7 +212,7 @@ mod tests {
     async fn a_panic_while_writing_a_view_is_reported() {
         for permits in [None, Some(Arc::new(Semaphore::new(1)))] {
             let view: SnapshotWriter = Box::new(|_| Ok(()));
-            let work = SnapshotWork::Write { meta: Box::default(), view, removes_stubs: false };
+            let work = SnapshotWork::Write { meta: Box::default(), view };
             let report = report_of(work, permits).await;
             let Input::SnapshotTaken { result, .. } = report else { panic!("{report:?}") };
             assert!(matches!(result, Err(NotKept { recoverable: false, .. })), "{result:?}");

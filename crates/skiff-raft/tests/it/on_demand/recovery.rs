@@ -134,7 +134,7 @@ async fn a_new_instance_inherits_the_feature_level_of_feed_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stubs_have_a_newer_format_and_go_with_the_option() {
+async fn only_stubs_have_a_newer_format() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
     let formats = || -> Vec<u8> {
@@ -145,19 +145,23 @@ async fn stubs_have_a_newer_format_and_go_with_the_option() {
     let node = host.builder().snapshots_on_demand(false).start().await.unwrap();
     eventually("a full snapshot", async || !host.snapshots().pop().unwrap().is_stub()).await;
     node.stop().await.unwrap();
-    assert_eq!(formats(), [1, 1]);
+    assert_eq!(formats().last(), Some(&1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_without_the_option_removes_older_stubs() {
+async fn a_start_without_the_option_ignores_an_older_stub() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
     recover::store_snapshot(|| Ok(host.engine.clone()), host.dir()).unwrap();
     let has_stub = || host.snapshots().iter().any(skiff::storage::SnapshotMeta::is_stub);
     assert!(has_stub());
+    // The state machine is empty, as after a change of the engine.
+    *host.engine.data() = Default::default();
     let node = host.builder().snapshots_on_demand(false).start().await.unwrap();
-    assert!(!has_stub());
     holds(&node, 12).await;
+    add(&node, 1).await;
+    node.snapshot().await.unwrap();
+    assert!(!has_stub());
 }
 
 #[tokio::test(start_paused = true)]

@@ -119,7 +119,6 @@ impl MachineTask {
         &self,
         mut meta: Box<SnapshotMeta>,
         log: &Arc<dyn LogReader>,
-        removes_stubs: bool,
     ) {
         let position = meta.position;
         let machine = self.machine.read().await;
@@ -143,7 +142,7 @@ impl MachineTask {
                     &self.mailbox,
                     true,
                 );
-                let _ended = self.snapshots.send(SnapshotWork::Write { meta, view, removes_stubs });
+                let _ended = self.snapshots.send(SnapshotWork::Write { meta, view });
             }
             Err(error) => {
                 let reason = if meta.is_stub() && self.is_checkpoint_postponed {
