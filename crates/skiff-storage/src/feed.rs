@@ -19,8 +19,8 @@ use crate::error::StoreError;
 /// Return [`StoreError::Poisoned`] only if the log has failed too. The node then omits the
 /// checkpoints that would leave a gap in a held feed, until its next write to the log stops it.
 ///
-/// A store that wraps another must also forward the methods that have defaults: `size`, `copies` and
-/// the hidden `is_held_open`.
+/// A store that wraps another must also forward the methods that have defaults: `size`, `copies`
+/// and `is_held_open`.
 pub trait FeedStore: Send + Sync {
     /// Returns the names of the segments, in any order.
     ///
@@ -51,8 +51,7 @@ pub trait FeedStore: Send + Sync {
     /// If the storage fails.
     fn remove(&self, segment: Index) -> Result<(), StoreError>;
 
-    /// Returns `true` if another program blocks the segment's removal. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Returns `true` if another program blocks the segment's removal, which only Windows allows.
     fn is_held_open(&self, segment: Index) -> bool {
         let _ = segment;
         false

@@ -284,8 +284,8 @@ impl<'a> SnapshotContent<'a> {
         self.failed.as_ref()
     }
 
-    /// Whether a write has panicked in the sink. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Whether a write has panicked in the sink. A caller that catches a panic can thus tell the
+    /// store's from that of the code which produces the content.
     #[must_use]
     pub const fn has_sink_panicked(&self) -> bool {
         self.is_in_sink

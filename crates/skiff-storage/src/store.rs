@@ -59,7 +59,7 @@ impl fmt::Debug for Store {
 ///
 /// A store that wraps another must also forward the methods that have defaults, or it loses repair,
 /// the feed's history and the checks after a recovery: `write_run`, `feed`, `mend`, `end_with`,
-/// `begin_anew`, `successor`, `set_successor` and the hidden `former_members`.
+/// `begin_anew`, `successor`, `set_successor` and `former_members`.
 pub trait LogStore: Send {
     /// Returns a summary of the log. Called before any other method, and again after
     /// [`mend`](Self::mend). May block.
@@ -199,8 +199,13 @@ pub trait LogStore: Send {
     }
 
     /// The members of the cluster that this store was restored or recovered from. May block.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
+    ///
+    /// The node uses them to detect a second restore of the same cluster. Only Skiff's own restore
+    /// and recovery write this record, so other stores keep the default, `None`.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
     fn former_members(&self) -> Result<Option<Membership>, StoreError> {
         Ok(None)
     }
@@ -209,8 +214,8 @@ pub trait LogStore: Send {
 /// Reads durable log entries.
 ///
 /// A reader that wraps another must also forward the methods that have defaults, or the node misses
-/// a full disk and lost files: `room`, `check_present`, and the hidden `corrupt_through`, `reserve`
-/// and `missing_data`.
+/// a full disk and lost files: `room`, `check_present`, `corrupt_through`, `reserve` and
+/// `missing_data`.
 pub trait LogReader: Send + Sync {
     /// Reads consecutive entries in the range `from..to`. Stops before their total [`Entry::size`]
     /// would exceed `bytes_max`, but returns at least one entry. May block.
@@ -240,39 +245,29 @@ pub trait LogReader: Send + Sync {
         Ok(())
     }
 
-    /// Internal to Skiff; not a stable API.
-    ///
     /// Returns the last entry still in the log that the store has found unreadable by itself, for
     /// example while it copied the entry. A restart would lose that entry, so the node takes a
     /// snapshot that covers it, and compacts the log past it. May block. Called about once a
     /// second, concurrently with all other methods.
-    #[doc(hidden)]
     fn corrupt_through(&self) -> Option<Index> {
         None
     }
 
-    /// Internal to Skiff; not a stable API.
-    ///
     /// Describes the space that the store has reserved, which [`room`](Self::room) does not report.
     /// Must not block.
-    #[doc(hidden)]
     fn reserve(&self) -> StoreReserve {
         StoreReserve::default()
     }
 
-    /// Internal to Skiff; not a stable API.
-    ///
     /// Like [`check_present`](Self::check_present), but never answers from an earlier check, and
     /// tells how much is missing. May block. Called when the node stops, with the log still open.
-    #[doc(hidden)]
     fn missing_data(&self) -> Option<MissingData> {
         // A store that cannot tell must still let a program delete its data and then stop the node.
         self.check_present().err().map(MissingData::Directory)
     }
 }
 
-/// The state of a store's own reserve of disk space. Internal to Skiff; not a stable API.
-#[doc(hidden)]
+/// The state of a store's own [reserve](LogReader::reserve) of disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreReserve {
     /// The store has no reserve.
@@ -288,8 +283,7 @@ pub enum StoreReserve {
     Draining,
 }
 
-/// What a restart would not find. Internal to Skiff; not a stable API.
-#[doc(hidden)]
+/// What a restart would not find, according to [`LogReader::missing_data`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum MissingData {
