@@ -73,8 +73,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Returns `true` if another program keeps the file from being renamed, written or removed,
-    /// which only Windows allows. Internal; not a stable API.
-    #[doc(hidden)]
+    /// which only Windows allows.
     fn is_held_open(&self, name: &str) -> bool {
         let _ = name;
         false
@@ -190,8 +189,7 @@ pub trait DiskFile: Send + Sync + 'static {
         self.sync()
     }
 
-    /// Internal. Closes a removed file that has no reader. May free its space in the background.
-    #[doc(hidden)]
+    /// Closes a removed file that has no reader. May free its space in the background.
     fn free_gradually(self)
     where
         Self: Sized,

@@ -61,10 +61,8 @@ use skiff_storage::{
     Standing, StoreError, StoreReserve,
 };
 
-pub use self::extract::Inspection;
 pub(crate) use self::reserve::{create_reserve_file, is_reserve};
-#[doc(hidden)]
-pub use self::rounds::Rounds;
+pub use self::{extract::Inspection, rounds::Rounds};
 use self::{
     layout::Layout,
     queue::{PendingChanges, Queue},
@@ -215,8 +213,7 @@ impl Journal {
         &self.shared.host.name
     }
 
-    /// Lets a thread submit the writes of many groups together. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Lets a thread submit the writes of many groups together.
     #[must_use]
     pub fn rounds(&self) -> Rounds {
         Rounds(Arc::clone(&self.shared.queue))
@@ -253,51 +250,44 @@ impl Journal {
         lock(&self.shared.logs.table).live_bytes
     }
 
-    /// Internal. The size to which the journal could grow on its volume, as of the last
+    /// The size to which the journal could grow on its volume, as of the last
     /// [check](Self::check).
-    #[doc(hidden)]
     #[must_use]
     pub fn capacity(&self) -> Option<u64> {
         self.room().as_ref().map(space::capacity)
     }
 
-    /// Internal. The result of the last [check](Self::check). Does not block.
-    #[doc(hidden)]
+    /// The result of the last [check](Self::check). Does not block.
     #[must_use]
     pub fn room(&self) -> Option<DiskSpace> {
         lock(&self.shared.health).room.clone()
     }
 
-    /// Internal. The groups that should ask their readers for corrupt entries: those that have
+    /// The groups that should ask their readers for corrupt entries: those that have
     /// some, and those that had some at the last call.
-    #[doc(hidden)]
     #[must_use]
     pub fn take_corrupt_groups(&self) -> BTreeSet<u64> {
         lock(&self.shared.logs.table).take_corrupt()
     }
 
-    /// Internal. The state of the journal's reserve. Does not block.
-    #[doc(hidden)]
+    /// The state of the journal's reserve. Does not block.
     #[must_use]
     pub fn reserve(&self) -> StoreReserve {
         self.shared.queue.reserve()
     }
 
-    /// Internal. For how long the journal has been waiting for its disk. Does not block.
-    #[doc(hidden)]
+    /// For how long the journal has been waiting for its disk. Does not block.
     #[must_use]
     pub fn blocked_for(&self) -> Duration {
         self.shared.queue.busy_for()
     }
 
-    /// Internal. Whether the host was marked as drained. Blocks.
-    #[doc(hidden)]
+    /// Whether the host was marked as drained. Blocks.
     pub fn is_drained(&self) -> Result<bool, StoreError> {
         self.shared.layout.is_drained()
     }
 
-    /// Internal. Durably sets or clears that mark. Blocks.
-    #[doc(hidden)]
+    /// Durably sets or clears that mark. Blocks.
     pub fn set_drained(&self, is_drained: bool) -> Result<(), StoreError> {
         self.shared.layout.set_drained(is_drained)
     }

@@ -9,16 +9,14 @@ mod format;
 pub mod inspect;
 pub mod journal;
 mod platform;
-#[doc(hidden)]
 pub mod portable;
 mod read;
 mod recovery;
 mod snapshot;
 mod write;
 
-#[doc(hidden)]
-pub use self::directory::start_space::NAME as START_SPACE;
 pub use self::{
+    directory::start_space::NAME as START_SPACE,
     format::{
         batch::BatchHeader,
         identity::Kept,

@@ -1,4 +1,4 @@
-//! File operations that behave alike on all platforms. Internal; not a stable API.
+//! File operations that behave alike on all platforms.
 //!
 //! Skiff's crates use these functions in place of the standard library's, for three reasons:
 //!

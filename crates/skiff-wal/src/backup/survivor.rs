@@ -88,8 +88,7 @@ impl<D: Disk> Survivor<D> {
         self.identity.as_ref()
     }
 
-    /// Whether the directory has files of the state machine. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Whether the directory has files of the state machine.
     pub const fn has_machine_files(&self) -> bool {
         self.has_machine_files
     }

@@ -26,7 +26,7 @@ use crate::{
     journal::create_reserve_file,
 };
 
-/// The file's name. Internal: it is not part of the API.
+/// The file's name.
 pub const NAME: &str = "START-SPACE";
 /// The file has this fraction of a segment: 2 MiB by default, which holds a last batch of ordinary
 /// commands. A larger batch can be copied only if the volume has further space.

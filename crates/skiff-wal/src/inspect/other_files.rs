@@ -1,5 +1,4 @@
-//! Checks of the files beside the log and the snapshots. They are internal to Skiff, and not a
-//! stable API.
+//! Checks of the files beside the log and the snapshots.
 
 use skiff_storage::StoreError;
 
@@ -12,13 +11,11 @@ use crate::{
 
 impl<D: Disk> Inspection<D> {
     /// Fails if the record of a successor exists, but cannot be read.
-    #[doc(hidden)]
     pub fn check_successor(&self) -> Result<(), StoreError> {
         successor::read(&self.disk).map(drop)
     }
 
     /// Verifies every frame of the feed history.
-    #[doc(hidden)]
     pub fn check_feed(&self) -> Result<(), StoreError> {
         let mut names = self.disk.list().map_err(|error| self.unreadable(error))?;
         names.retain(|name| feed::is_segment(name));

@@ -12,7 +12,7 @@ use std::{fmt, sync::Arc};
 
 use super::queue::Queue;
 
-/// Starts the rounds of one journal, without keeping it open. Internal; not a stable API.
+/// Starts the rounds of one journal, without keeping it open.
 #[derive(Clone)]
 pub struct Rounds(pub(super) Arc<Queue>);
 

@@ -54,7 +54,8 @@ impl DiskPersistence {
 }
 
 impl<D: Disk> DiskPersistence<D> {
-    /// Stores the data on any [`Disk`].
+    /// Stores the data on any [`Disk`], such as a simulated one. Not a stable API.
+    #[doc(hidden)]
     pub const fn on(disk: D) -> Self {
         Self { disk, segment_size: Options::SEGMENT_SIZE }
     }

@@ -51,9 +51,8 @@ impl SimDisk {
         self.state().faults.fail_write = Some(nth);
     }
 
-    /// Internal. Refuses the `nth` write from now for lack of space, where 1 is the next. A
+    /// Refuses the `nth` write from now for lack of space, where 1 is the next. A
     /// copy-on-write file system can do that even within a preallocated file.
-    #[doc(hidden)]
     pub fn refuse_write(&self, nth: u64) {
         self.state().faults.refuse_write = Some(nth);
     }
