@@ -9,7 +9,6 @@ mod backoff;
 #[doc(hidden)]
 pub mod bind;
 mod builder;
-mod compat;
 mod complaints;
 mod connection;
 mod counters;
@@ -41,7 +40,6 @@ mod transport;
 
 pub use address::{Address, AddressError};
 pub use builder::TcpBuilder;
-pub use compat::Security;
 pub use counters::TcpCounters;
 pub use preamble::VERSIONS as WIRE_FORMATS;
 pub use transport::TcpTransport;

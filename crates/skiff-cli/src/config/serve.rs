@@ -346,8 +346,6 @@ fn parse_millis(text: &str) -> Result<u64, String> {
 pub(crate) enum OnLostData {
     /// Fetch the entries from other members, and do not vote until the log is repaired
     Repair,
-    /// The former name of `repair`
-    Mend,
     /// Exit with code 5 and leave the data unchanged; with an empty directory, do not replace the
     /// member of the same name
     Refuse,
@@ -356,7 +354,7 @@ pub(crate) enum OnLostData {
 impl From<OnLostData> for skiff::OnLostData {
     fn from(policy: OnLostData) -> Self {
         match policy {
-            OnLostData::Repair | OnLostData::Mend => Self::Mend,
+            OnLostData::Repair => Self::Mend,
             OnLostData::Refuse => Self::Refuse,
         }
     }

@@ -90,8 +90,8 @@ fn a_flag_overrides_a_variable_which_overrides_the_file() {
 }
 
 #[test]
-fn on_lost_data_accepts_repair_and_its_former_name_from_every_source() {
-    for value in ["repair", "mend"] {
+fn on_lost_data_accepts_each_policy_from_every_source() {
+    for value in ["repair", "refuse"] {
         let plain = Setup::new("dev = true\n");
         for output in [
             plain.check(&[], &["--on-lost-data", value]),
