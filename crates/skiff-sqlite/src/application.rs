@@ -64,14 +64,21 @@ pub trait Application: 'static {
         Ok(())
     }
 
-    /// Converts a database of the older version `from`, in one transaction, when it is opened or
-    /// restored. Foreign keys are checked at the end, and their actions do not run.
+    /// Converts data that predates [`MIGRATIONS`](Self::MIGRATIONS): a database whose version
+    /// `from` is older than the first step, or than [`VERSION`](Self::VERSION) if there are no
+    /// steps. It must produce that version. It runs in one transaction, when the database is opened
+    /// or restored. Foreign keys are checked at the end, and their actions do not run.
     ///
-    /// Each node does this at another index, so replicas diverge unless the change commutes with
-    /// every command. With [`MIGRATIONS`](Self::MIGRATIONS), it is called only for data that is
-    /// older than the first of those, and must produce the version at which they start. Keep it for
-    /// the versions that are already deployed, because new members replay their log.
-    #[deprecated(since = "0.1.2", note = "add further versions to `MIGRATIONS`")]
+    /// Keep it for the versions that were deployed without a step, even after every member has
+    /// converted its database: a new member replays their log, and a backup may hold their data.
+    ///
+    /// Add each further version to `MIGRATIONS` instead. Each node calls this function at another
+    /// index, so replicas diverge unless the change commutes with every command.
+    ///
+    /// # Errors
+    ///
+    /// An error fails the opening or the restore. The default changes nothing, and fails if
+    /// `MIGRATIONS` has steps, because none of them applies to this data.
     fn upgrade(db: &Connection, from: u32) -> Result<()> {
         let _ = db;
         if Self::MIGRATIONS.is_empty() {

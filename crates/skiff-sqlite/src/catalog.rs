@@ -159,7 +159,6 @@ pub(crate) fn prepare<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
     record::check::<A>(db)?;
     let first = migration::first_version::<A>();
     if found < first {
-        #[expect(deprecated, reason = "programs that implement it keep working")]
         A::upgrade(db, found)?;
         if let Some(table) = migration::violated_table(db)? {
             return Err(Failure::UpgradeViolatesKey { from: found, table });
