@@ -71,11 +71,8 @@ declare namespace Node {
     transport?: Transport | null | undefined;
     /** Stores the log, term and vote, and applies entries. Default: in memory. */
     persistence?: Persistence<Command> | null | undefined;
-    /**
-     * Applies a command; `command` resolves with the result. Not allowed with `persistence`. The node
-     * always passes one `context`; your own calls may omit it.
-     */
-    apply?: ((command: Command, index: number, ...context: Context[]) => Result | Promise<Result>) | null | undefined;
+    /** Applies a command; `command` resolves with the result. Not allowed with `persistence`. */
+    apply?: ((command: Command, index: number, context: Context) => Result | Promise<Result>) | null | undefined;
     /**
      * For a state in a database of your own: returns the index that `apply` or `restore` has stored
      * last, in the transaction of its data, or 0 for an empty database. A restart applies only later
@@ -496,30 +493,6 @@ declare namespace Node {
     problem: string;
     remedy: string;
   }
-
-  /** `T` with any further fields, and with these fields untyped. */
-  type Loose<T, Untyped extends keyof T = never> = Omit<T, Untyped> & Record<Untyped, any> & Record<string, any>;
-
-  /**
-   * A `Status` that also accepts code written for the first release, in which it had no type: other
-   * fields are allowed, and that release's nullable fields need no check.
-   */
-  type LooseStatus = Loose<
-    Omit<Status, 'members' | 'peers'>,
-    | 'instance'
-    | 'state'
-    | 'leader'
-    | 'leader_address'
-    | 'equal'
-    | 'equal_ms'
-    | 'log_bytes'
-    | 'disk_free_bytes'
-    | 'disk_total_bytes'
-    | 'tolerates'
-  > & {
-    members: Loose<MemberStatus>[];
-    peers: Loose<PeerStatus, 'id' | 'matched' | 'last_contact_ms' | `trails_by${'' | '_bytes' | '_ms'}` | 'transfer'>[];
-  };
 
   interface Transport {
     connect(peer: string): Connection;
@@ -1030,8 +1003,8 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   tryLock(name: string, options?: Node.LockOptions | null): Promise<Node.Lock | null>;
   /** Takes a snapshot of this node's state now. Needs `listen` or `dataDir`. */
   snapshot(): Promise<Node.Backup>;
-  /** Returns the node's status; assign it to a `Status` for exact types. Needs `listen` or `dataDir`. */
-  status(): Promise<Node.LooseStatus>;
+  /** Returns the node's status. Needs `listen` or `dataDir`. */
+  status(): Promise<Node.Status>;
   /** Returns the node's metrics in Prometheus's text format. Needs the option `metrics`. */
   metrics(): string;
   /**

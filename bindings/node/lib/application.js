@@ -198,7 +198,7 @@ const install = (prototype) => {
       get() {
         return this.engine && get(this.engine.backend);
       },
-      // Existing programs may keep a property of this name on their nodes.
+      // A program for the 2014 library may keep a property of this name on its nodes.
       set(value) {
         Object.defineProperty(this, name, { value, configurable: true, enumerable: true, writable: true });
       },

@@ -14,13 +14,13 @@ class ApplyFailure extends Error {
 Object.defineProperty(ApplyFailure.prototype, BRAND, { value: true });
 
 /**
- * Whether any copy of the package made this error. Releases up to 0.1.1 have no brand.
+ * Whether any copy of the package made this error.
  * @param {any} thrown
  * @returns {thrown is ApplyFailure}
  */
 const isApplyFailure = (thrown) => {
   try {
-    return thrown[BRAND] === true || (thrown.name === 'ApplyFailure' && thrown.code === 'EAPPLY');
+    return thrown[BRAND] === true;
   } catch {
     // `apply` can throw `null`, or an object whose getters throw.
     return false;

@@ -220,7 +220,7 @@ class Responses {
     const original = this.#originals.get(index);
     this.#originals.delete(index);
     if (original) return 'error' in original ? { error: judged(original.error, 'applied') } : { ...original, index };
-    // Not an error, because the first release always delivered the JSON form.
+    // Not an error, because the command has been applied.
     if (response.inexact) {
       this.#warn("this node is behind, so a caller got a result in its JSON form: set encoding: 'v8'", 'ECONVERTED');
     }

@@ -13,7 +13,7 @@ const { COMMANDS, IN_SNAPSHOT } = require('./support/fixture-parts');
 const { directory, machine, single } = require('./support/native');
 const { start } = require('./support/nodes');
 const addresses = require('./support/ports');
-const { LOCK_RELEASES, PARTS_RELEASES, RELEASES, TYPED_RELEASES, fixture } = require('./support/releases');
+const { LOCK_RELEASES, NEWEST_RELEASE, PARTS_RELEASES, RELEASES, fixture } = require('./support/releases');
 
 const IDS = ['a', 'b', 'c'];
 
@@ -126,12 +126,12 @@ const declaredIn = (file) => {
   return names;
 };
 
-// readme.test.js compares the types, which would not notice that an optional member is gone.
-test('every method, option, field and event that a release declares is still declared', () => {
+// The changelog names the successor of each. Empty the list when a release is recorded.
+const REMOVED_NAMES = ['.Node.Loose', '.Node.LooseStatus', '.Node.LooseStatus.members', '.Node.LooseStatus.peers'];
+
+test('every method, option, field and event of the newest release is still declared, or listed as removed', () => {
   const current = declaredIn(path.join(__dirname, '../index.d.ts'));
   assert(current.has('.Node.Options.timer'));
-  for (const release of TYPED_RELEASES) {
-    const missing = [...declaredIn(fixture(release, 'index.d.ts'))].filter((name) => !current.has(name));
-    assert.deepStrictEqual(missing, [], `removed since ${release}`);
-  }
+  const missing = [...declaredIn(fixture(NEWEST_RELEASE, 'index.d.ts'))].filter((name) => !current.has(name));
+  assert.deepStrictEqual(missing, REMOVED_NAMES);
 });

@@ -43,9 +43,8 @@ for (const [mode, launch] of [...modes, ['persistence', withPersistence]]) {
 }
 
 for (const [mode, launch] of modes) {
-  test(`${mode}: an ApplyFailure from another copy or release of the package is retried`, async (t) => {
-    const released = Object.assign(new Error(), { name: 'ApplyFailure', code: 'EAPPLY' });
-    const failures = [new ApplyFailure(), new Busy(), released];
+  test(`${mode}: an ApplyFailure from another copy of the package is retried`, async (t) => {
+    const failures = [new ApplyFailure(), new Busy()];
     let sum = 0;
     const node = await launch(t, { apply: (by) => (by === 5 && failures.length > 0 ? Promise.reject(failures.pop()) : (sum += by)) });
     node.on('error', () => {});
@@ -53,8 +52,8 @@ for (const [mode, launch] of modes) {
     assert.strictEqual(await node.command(1), 6);
   });
 
-  test(`${mode}: an error that only shares the code EAPPLY is still a result`, async (t) => {
-    const node = await launch(t, { apply: () => Promise.reject(Object.assign(new Error(), { code: 'EAPPLY' })) });
+  test(`${mode}: an error that only has the name and code of an ApplyFailure is a result`, async (t) => {
+    const node = await launch(t, { apply: () => Promise.reject(Object.assign(new Error(), { name: 'ApplyFailure', code: 'EAPPLY' })) });
     await assert.rejects(node.command(1), { outcome: 'applied' });
   });
 }

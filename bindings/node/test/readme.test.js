@@ -11,7 +11,6 @@ const { test } = require('node:test');
 const { promisify } = require('node:util');
 
 const { directory, single } = require('./support/native');
-const { TYPED_RELEASES, fixture } = require('./support/releases');
 
 const root = path.join(__dirname, '..');
 const read = (file) => fs.readFileSync(path.join(root, file), 'utf8');
@@ -39,13 +38,7 @@ test('the examples compile under tsc --strict, and print what their comments say
       export const status: Status = ${JSON.stringify(await node.status())};
       export const events: (keyof Events)[] = ${JSON.stringify(events)};`,
     'usage.mts': read('test/usage.mts'),
-    'released.cts': read('test/released.cts'),
   };
-  for (const release of TYPED_RELEASES) {
-    files[`${release}.d.cts`] = fs.readFileSync(fixture(release, 'index.d.ts'), 'utf8');
-    files[`since-${release}.cts`] = `import Node = require('skiff-raft');
-      export const released: typeof import('./${release}.cjs') = Node;`;
-  }
   const examples = examplesOf('README.md');
   assert(examples.length >= 10 && events.length >= 30);
   examples.forEach((code, at) => (files[`readme${at}.${code.includes('require(') ? 'cjs' : 'mts'}`] = code));

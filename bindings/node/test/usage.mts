@@ -17,7 +17,8 @@ node.on('snapshot taken', ({ index, size }) => index + size);
 node.on('slow machine', ({ size }) => size);
 // @ts-expect-error: an index is a number
 (await node.status()).committed.length;
-const exact: Status = await node.status();
+const exact = await node.status();
+export const status: Status = exact;
 // @ts-expect-error: the status has no such field
 exact.comitted;
 // @ts-expect-error: there may be no leader

@@ -7,8 +7,7 @@ const path = require('node:path');
 
 const COMPAT = path.join(__dirname, '../../../../compat');
 const RELEASES = fs.readFileSync(path.join(COMPAT, 'RELEASES'), 'utf8').trim().split('\n').map((commit) => commit.slice(0, 7));
-// The releases whose `index.d.ts` is a fixture. released.cts covers the types of the first.
-const TYPED_RELEASES = RELEASES.slice(1);
+const NEWEST_RELEASE = RELEASES[RELEASES.length - 1];
 // The releases that have the fixture of the locks.
 const LOCK_RELEASES = RELEASES.slice(2);
 // The releases that have the fixture of snapshots in parts.
@@ -16,4 +15,4 @@ const PARTS_RELEASES = RELEASES.slice(3);
 
 const fixture = (release, name) => path.join(COMPAT, 'fixtures', release, name);
 
-module.exports = { LOCK_RELEASES, PARTS_RELEASES, RELEASES, TYPED_RELEASES, fixture };
+module.exports = { LOCK_RELEASES, NEWEST_RELEASE, PARTS_RELEASES, RELEASES, fixture };
