@@ -1,7 +1,8 @@
 'use strict';
 
-// The options that were added after the first release, and unknown ones. A bad one causes a warning
-// and is ignored, because existing programs may use its name for an option of their own.
+// The options that select features, and unknown options. In built-in mode, an invalid value is an
+// error. Otherwise it causes a warning and is ignored, because a program for the 2014 library may
+// use the name for an option of its own.
 
 const { inspect } = require('node:util');
 
@@ -10,6 +11,10 @@ const { VERSION_RANGE, isVersion } = require('./versions');
 
 /**
  * @typedef {object} Features
+ * @property {'json' | 'v8'} [encoding]
+ * @property {() => unknown} [digest]
+ * @property {boolean} [rejoin]
+ * @property {'open' | 'invitation'} [admission]
  * @property {number} [version]
  * @property {(command: any) => unknown} [requiredVersion]
  * @property {boolean} [stopOnDivergence]
@@ -51,6 +56,10 @@ const DURATION = ['a number of milliseconds from 1 to 86400000', (value) => isBe
 
 /** @type {Record<keyof Features, Kind>} */
 const KINDS = {
+  encoding: ["'json' or 'v8'", (value) => value === 'json' || value === 'v8'],
+  digest: FUNCTION,
+  rejoin: BOOLEAN,
+  admission: ["'open' or 'invitation'", (value) => value === 'open' || value === 'invitation'],
   version: [VERSION_RANGE, isVersion],
   requiredVersion: FUNCTION,
   stopOnDivergence: BOOLEAN,
@@ -79,7 +88,10 @@ const KINDS = {
 /** The features that also work on an in-memory node without peers. */
 const STANDALONE = ['timer', 'timers', 'emits', 'locks', 'leaseReads', 'version', 'requiredVersion'];
 
-const OTHERS = ['encoding', 'digest', 'tls', 'rejoin', 'admission', 'noopCommand'];
+/** The features that every mode accepts. */
+const ANY_MODE = ['encoding', 'digest'];
+
+const OTHERS = ['tls', 'noopCommand'];
 
 /**
  * The number of characters to insert, delete or replace to turn one name into the other.
@@ -118,7 +130,7 @@ const contradiction = (message) => Object.assign(new TypeError(message), { code:
 const checkVersions = ({ version, requiredVersion }, hasProviders) => {
   if (requiredVersion === null || requiredVersion === undefined) return;
   if (typeof requiredVersion !== 'function') {
-    // With neither of the right type, they are options of the program's own.
+    // With neither of the right type, they may be a 2014 program's own options.
     if (!isVersion(version)) return;
     throw contradiction(`options.requiredVersion must be a function of the command, not ${inspect(requiredVersion, { depth: 0 })}`);
   }
@@ -150,14 +162,14 @@ const checkDurability = ({ lastAppliedCommitIndex, dataDir, apply, emits }) => {
 /**
  * Returns the features that take effect, and a warning for each option that does not.
  * @param {Record<string, any>} options
- * @param {string[]} released The names of the options that are checked strictly.
+ * @param {string[]} basic The names of the options that options.js has checked.
  */
-const featureOptions = (options, released) => {
+const featureOptions = (options, basic) => {
   const isNative = Boolean(options.listen || options.dataDir);
   const hasProviders = Boolean(options.transport || options.persistence);
   checkVersions(options, hasProviders);
   if (!hasProviders) checkDurability(options);
-  const known = [...released, ...OTHERS, ...Object.keys(KINDS)];
+  const known = [...basic, ...OTHERS, ...Object.keys(KINDS)];
   /** @type {Record<string, any>} */
   const features = {};
   const warnings = [];
@@ -168,15 +180,24 @@ const featureOptions = (options, released) => {
     }
     if (!Object.hasOwn(KINDS, name)) continue;
     const [expected, accepts] = KINDS[/** @type {keyof Features} */ (name)];
-    if (!accepts(value)) warnings.push(`options.${name} is ${inspect(value, { depth: 0 })} and is ignored: use ${expected}`);
-    else if (isNative || (STANDALONE.includes(name) && !hasProviders)) features[name] = value;
-    else if (value !== false) warnings.push(`options.${name} is ignored: it needs listen or dataDir`);
+    if (!accepts(value)) {
+      const found = inspect(value, { depth: 0 });
+      if (isNative) throw contradiction(`options.${name} must be ${expected}, not ${found}`);
+      warnings.push(`options.${name} is ${found} and is ignored: use ${expected}`);
+    } else if (isNative || ANY_MODE.includes(name) || (STANDALONE.includes(name) && !hasProviders)) {
+      features[name] = value;
+    } else if (value !== false) {
+      warnings.push(`options.${name} is ignored: it needs listen or dataDir`);
+    }
   }
   if (options.transport && options.forwardCommands) {
     warnings.push('options.forwardCommands is ignored: it needs listen instead of transport');
   }
   if (!options.transport && (options.noopCommand ?? null) !== null) {
     warnings.push('options.noopCommand is ignored: only a node with a transport needs it');
+  }
+  if (features.rejoin && options.bootstrap) {
+    warnings.push('options.rejoin is ignored, because the node would create a second cluster: replace bootstrap with peers');
   }
   if (features.timer && features.timers === false) warnings.push('options.timers is false, so no timer fires while this node leads');
   if (features.locks && options.forwardCommands === false) {

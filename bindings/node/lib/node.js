@@ -1,18 +1,16 @@
 'use strict';
 
 const { EventEmitter } = require('node:events');
-const { inherits, inspect } = require('node:util');
+const { inherits } = require('node:util');
 
 const { addressOptions, peerAddress } = require('./addresses');
 const installApplicationApi = require('./application');
 const checkArgument = require('./arguments');
 const { showCallers } = require('./callers');
 const bindContext = require('./context');
-const { encodingOf } = require('./encoding');
 const { failure, judged } = require('./failure');
 const { featureOptions } = require('./feature-options');
 const { stopAfterRuns } = require('./leadership');
-const { ignoredMembershipOptions } = require('./membership-options');
 const readOptions = require('./options');
 const { MILLISECONDS, check } = readOptions;
 const Native = require('./native');
@@ -57,16 +55,8 @@ function Node(options) {
   if (!native && this.options.minElectionTimeout <= this.options.heartbeatInterval) {
     this.warn('minElectionTimeout is not above heartbeatInterval, so leadership will be unstable: raise it', 'EOPTIONS');
   }
-  // Warnings, because existing programs may use these names for options of their own.
-  const { encoding, digest } = this.options;
-  if (encoding != null && encoding !== encodingOf(this.options)) {
-    this.warn(`options.encoding is ${inspect(encoding)} and is ignored: use 'json' or 'v8'`, 'EOPTIONS');
-  }
-  if (digest != null && typeof digest !== 'function') {
-    this.warn(`options.digest is ${inspect(digest)} and is ignored: use a function`, 'EOPTIONS');
-  }
   if (!native && hasTls(this.options)) this.warn('options.tls is ignored: it needs listen', 'EOPTIONS');
-  for (const message of [...ignoredMembershipOptions(this.options, native), ...warnings]) this.warn(message, 'EOPTIONS');
+  for (const message of warnings) this.warn(message, 'EOPTIONS');
 }
 
 inherits(Node, EventEmitter);

@@ -85,9 +85,9 @@ test('v8 commands survive a persistence provider that stores JSON', async (t) =>
   assert.deepStrictEqual(persistence.appliedBy('a'), [new Set([1n]), 'next']);
 });
 
-test('an unknown encoding is a warning, and JSON is used', async (t) => {
+test('outside built-in mode, an unknown encoding is a warning, and JSON is used', async (t) => {
   t.mock.method(process, 'emitWarning', () => {});
-  const node = await single(t, { encoding: 'utf8', digest: 'sha256' });
+  const node = await ready(t, { ...FAST, encoding: 'utf8', digest: 'sha256' });
   assert.match(process.emitWarning.mock.calls.map((call) => call.arguments[0]).join(), /'utf8'.*'sha256'/);
   await assert.rejects(node.command(new Set()), { code: 'EUNDECODABLE' });
 });

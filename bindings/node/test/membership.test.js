@@ -81,7 +81,8 @@ test('a cluster created by invitation keeps a newcomer waiting until it is opene
 
 test('rejoin and admission are ignored with a warning where they cannot apply', async (t) => {
   const warnings = warningsOf(t, 'EOPTIONS');
-  await single(t, { rejoin: 'yes', admission: 5, byInvitation: 'mine' });
+  // The addon has an option of this name.
+  await single(t, { byInvitation: 'mine' });
   await ready(t, { rejoin: true, admission: 'open', ...FAST });
-  assert.match(warnings().join(), /rejoin is 'yes'.*admission is 5.*rejoin .*listen or dataDir.*admission .*listen or dataDir/);
+  assert.match(warnings().join(), /rejoin .*listen or dataDir.*admission .*listen or dataDir/);
 });

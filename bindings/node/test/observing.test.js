@@ -64,13 +64,12 @@ test('the console gets one line of plain text, and dropped lines are counted', a
   assert.match(lines[1], /^skiff: peer `%d\P{Cc}+$/u);
 });
 
-test('a logger that throws, or is none, causes a warning', async (t) => {
+test('a logger that throws causes a warning', async (t) => {
   const warnings = warningsOf(t, 'EOPTIONS');
   const fail = () => assert.fail('broken');
   const node = await single(t, { logger: { info: fail, warn: fail, error: fail } });
   await node.command(1);
-  await single(t, { logger: 'console' });
-  assert.deepStrictEqual(warnings().map((warning) => warning.match(/options\.logger \w+/)[0]), ['options.logger threw', 'options.logger is']);
+  assert.deepStrictEqual(warnings().map((warning) => warning.match(/options\.logger \w+/)[0]), ['options.logger threw']);
 });
 
 test('each node has its own metrics', async (t) => {

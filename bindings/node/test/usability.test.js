@@ -16,12 +16,41 @@ const options = { timeout: 30_000 };
 
 test('an option that has no effect causes a warning', options, async (t) => {
   const warnings = warningsOf(t, 'EOPTIONS');
-  await single(t, { datadir: 'data', priority: 'high', timer: 5 });
+  await single(t, { datadir: 'data' });
   start(t, { transport: new Network().transport('a'), forwardCommands: true, learner: true });
-  const expected = [/'datadir' is unknown.* dataDir$/, /priority is 'high'/, /timer is 5/, /learner is ignored/, /forwardCommands is ignored/];
+  const expected = [/'datadir' is unknown.* dataDir$/, /learner is ignored/, /forwardCommands is ignored/];
   assert.strictEqual(warnings().length, expected.length);
   expected.forEach((pattern, at) => assert.match(warnings()[at], pattern));
 });
+
+const INVALID_VALUES = {
+  admission: 'invitaton',
+  digest: 'sha256',
+  encoding: 'utf8',
+  leaseReads: true,
+  logger: 'console',
+  onLostData: 'mend',
+  priority: 'high',
+  rejoin: 'yes',
+  requiredVersion: 2,
+  timer: 5,
+  version: '1.4.0',
+};
+
+for (const [name, value] of Object.entries(INVALID_VALUES)) {
+  test(`an invalid ${name} throws in built-in mode, and causes a warning in a 2014 program`, options, (t) => {
+    const warnings = warningsOf(t, 'EOPTIONS');
+    const message = new RegExp(`^options\\.${name} must be .+, not '?${value}'?$`);
+    for (const mode of [{ listen: '127.0.0.1:0' }, { dataDir: directory() }]) {
+      assert.throws(() => start(t, { ...mode, [name]: value }), { name: 'TypeError', code: 'EOPTIONS', message });
+    }
+    for (const mode of [{}, { persistence: new Store() }, { transport: new Network().transport('a') }]) {
+      start(t, { ...mode, [name]: value });
+    }
+    assert.strictEqual(warnings().length, 3);
+    for (const warning of warnings()) assert.match(warning, new RegExp(`options\\.${name} is '?${value}'? and is ignored: use `));
+  });
+}
 
 test('a node without a transport applies its saved log by itself', options, async (t) => {
   const persistence = new Store();

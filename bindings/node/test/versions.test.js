@@ -43,11 +43,9 @@ test('requiredVersion is refused wherever it would not protect', (t) => {
   }
 });
 
-test('a program whose own option is named version keeps working', async (t) => {
-  const warnings = warningsOf(t, 'EOPTIONS');
+test('without the option version, restore gets only the state', async (t) => {
   const restore = t.mock.fn();
-  const node = await single(t, { ...list(), version: '1.4.0', restore });
-  assert.match(warnings().join(), /options\.version is '1\.4\.0' and is ignored/);
+  const node = await single(t, { ...list(), restore });
   assert.strictEqual((await node.status()).members[0].version, 0);
   assert.deepStrictEqual(restore.mock.calls[0].arguments, [[]]);
 });
