@@ -6,60 +6,59 @@ const FORMS: &str = "use a form such as 500ms, 3s, 1m30s or 1h";
 const TOO_LONG: &str = "it is too long";
 const NOT_POSITIVE: &str = "it must be greater than zero";
 
+/// Together, these limits keep the sum of all terms below 2^64 seconds, at which `humantime` can
+/// panic: five terms of 99,999,999,999 years are less.
+const MAX_BYTES: usize = 64;
+const MAX_DIGITS: usize = 11;
+
 /// Parses a positive duration such as `500ms`, `1m30s` or `1h`. A plain number means seconds.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let trimmed = text.trim();
-    let duration = match plain_seconds(trimmed) {
-        Some(seconds) if seconds.is_nan() => Err(FORMS),
-        Some(seconds) if seconds < 0.0 => Err(NOT_POSITIVE),
-        Some(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| TOO_LONG),
-        None if trimmed.starts_with('-') => Err(NOT_POSITIVE),
-        None if trimmed.is_empty() => Err(FORMS),
-        None => sum_of_terms(trimmed),
-    };
-    duration
+    parse_trimmed(text.trim())
         .and_then(check_range)
         .map_err(|reason| format!("invalid duration `{}`: {reason}", text.escape_debug()))
 }
 
-/// Parses one floating-point number followed by `ms`, `s`, `m` or nothing. `humantime` rejects
-/// several such forms: `5`, `.5s`, `1e3ms`.
-fn plain_seconds(text: &str) -> Option<f64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: f64 = digits.parse().ok()?;
-    match &text[digits.len()..] {
-        "ms" => Some(number / 1e3),
-        "s" | "" => Some(number),
-        "m" => Some(number * 60.0),
-        _ => None,
+fn parse_trimmed(text: &str) -> Result<Duration, &'static str> {
+    if text.starts_with('-') {
+        return Err(NOT_POSITIVE);
     }
+    // `inf` and `nan` also parse as numbers.
+    if !text.contains(is_numeric) {
+        return Err(FORMS);
+    }
+    if let Ok(seconds) = text.parse() {
+        return Duration::try_from_secs_f64(seconds).map_err(|_| TOO_LONG);
+    }
+    check_terms(text)?;
+    humantime::parse_duration(text).map_err(|error| match error {
+        humantime::DurationError::NumberOverflow if text.contains('.') => {
+            "it is too long or too precise; use whole numbers, as in 1h30m"
+        }
+        humantime::DurationError::NumberOverflow => TOO_LONG,
+        _ => FORMS,
+    })
 }
 
-/// Adds up terms such as `1m` and `30s`. Given the whole text, `humantime` reads `1 30s` as 130
-/// seconds and can panic on overflow.
-fn sum_of_terms(mut text: &str) -> Result<Duration, &'static str> {
-    let mut sum = Duration::ZERO;
-    while !text.is_empty() {
-        let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.').trim_start();
-        let rest = unit.trim_start_matches(char::is_alphabetic);
-        match &unit[..unit.len() - rest.len()] {
-            "" => return Err(FORMS),
-            // `humantime` reads `5M` as five months.
-            "M" => return Err("`M` is ambiguous; use `m` for minutes, or `months`"),
-            _ => {}
-        }
-        let term = &text[..text.len() - rest.len()];
-        let duration = humantime::parse_duration(term).map_err(|error| match error {
-            humantime::DurationError::NumberOverflow if term.contains('.') => {
-                "it is too long or too precise; use whole numbers, as in 1h30m"
-            }
-            humantime::DurationError::NumberOverflow => TOO_LONG,
-            _ => FORMS,
-        })?;
-        sum = sum.checked_add(duration).ok_or(TOO_LONG)?;
-        text = rest.trim_start();
+/// Refuses text that `humantime` would misread, or on which it could panic.
+fn check_terms(text: &str) -> Result<(), &'static str> {
+    // It reads `5M` as five months.
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("`M` is ambiguous; use `m` for minutes, or `months`");
     }
-    Ok(sum)
+    // It reads `1 30s` as 130 seconds.
+    let mut neighbours = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    if neighbours.any(|(left, right)| left.ends_with(is_numeric) && right.starts_with(is_numeric)) {
+        return Err(FORMS);
+    }
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit());
+    if text.len() > MAX_BYTES || numbers.any(|digits| digits.len() > MAX_DIGITS) {
+        return Err("it is too long; use at most 64 characters, and 11 digits in a row");
+    }
+    Ok(())
+}
+
+const fn is_numeric(character: char) -> bool {
+    character.is_ascii_digit() || character == '.'
 }
 
 fn check_range(duration: Duration) -> Result<Duration, &'static str> {

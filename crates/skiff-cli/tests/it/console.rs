@@ -16,9 +16,8 @@ fn durations_parse_in_common_notations() {
         ("2m", 120_000),
         ("7", 7000),
         ("0.5", 500),
-        (".5s", 500),
-        ("+2.s", 2000),
-        ("1e3ms", 1000),
+        ("0.5s", 500),
+        ("1e3", 1_000_000),
         ("1.5m", 90_000),
         ("1h", 3_600_000),
         ("1.5h", 5_400_000),
@@ -33,17 +32,22 @@ fn durations_parse_in_common_notations() {
 
 #[test]
 fn invalid_duration_error_states_the_cause() {
+    let sum_of_short_terms = format!("{}84542046090y19767615s1000ms", "50000000000y".repeat(10));
     for (reason, texts) in [
         (
             "use a form such as",
             &["", "s", "nan", "NaNs", "inf", "ten", "1m30", "1 30s", "1,5s", "1h-5m"][..],
         ),
+        ("use a form such as", &[".", ".5s", "+2.s", "1e3ms", "1 .5s", "1. 5s", "1.5 5s"]),
         ("greater than zero", &["0", "0ms", "0h", "-0", "-1s", "-1h", "1e-12"]),
         (
             "it is too long",
             &["1e400", "1e19", "99999999999999999999h", "18446744073709551615s1000ms"],
         ),
-        ("ambiguous", &["5M"]),
+        // Each of these adds up to exactly 2^64 seconds.
+        ("it is too long", &["584542046090y19767615s1000ms", &sum_of_short_terms]),
+        ("too precise", &["0.0000000001s"]),
+        ("ambiguous", &["5M", "1h 5 M 3s"]),
     ] {
         for text in texts {
             assert!(parse(text).unwrap_err().contains(reason), "{text}: {:?}", parse(text));
