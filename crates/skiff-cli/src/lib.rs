@@ -8,6 +8,7 @@ mod commands;
 mod config;
 mod connect;
 mod diagnosis;
+mod encoding;
 mod error;
 mod etcd_mode;
 mod filesystem;

@@ -14,7 +14,7 @@ use super::{
     etcd,
     options::{self, Kind, Settings, Source, key},
 };
-use crate::error::Failure;
+use crate::{encoding::decode, error::Failure};
 
 const MAX_BYTES: usize = 1 << 20;
 /// The Jaro-Winkler similarity from which a key is suggested.
@@ -178,31 +178,6 @@ impl ConfigFile {
 /// Reads a configuration file of another format, with the same size limit and encodings.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     ConfigFile::read(path).map(|file| file.text)
-}
-
-/// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes, and drops a byte-order mark.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
-        text.ok().filter(|_| rest.is_empty()).ok_or("it is not valid UTF-16; save it as UTF-8")
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let valid = &bytes[..error.utf8_error().valid_up_to()];
-            let line = valid.split(|byte| *byte == b'\n').count();
-            format!("line {line} is not valid UTF-8; save the file as UTF-8")
-        })?,
-    };
-    // ASCII text in UTF-16 without a byte-order mark is also valid UTF-8, with a NUL beside each
-    // letter.
-    if text.contains('\0') {
-        return Err("it is binary, UTF-32, or UTF-16 without a byte-order mark; save it as UTF-8"
-            .to_owned());
-    }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// The option that the key `name` sets.

@@ -2,9 +2,13 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
+use procfs_core::{FromRead, LockType, Locks, Meminfo, ProcessCGroups, process::Status};
 use rustix::process::{Resource, getrlimit};
 
 use super::MemoryLimit;
+
+/// The unit of the sizes in a process's [`Status`], in bytes.
+const KIB: u64 = 1024;
 
 /// Common file systems, by their `statfs` magic number.
 const KINDS: [(u64, &str); 14] = [
@@ -43,18 +47,15 @@ pub(crate) fn file_system(path: &Path) -> io::Result<String> {
 /// from starting.
 pub(crate) fn holds_lock(pid: u32, lock: &Path) -> bool {
     let Ok(file) = fs::metadata(lock) else { return false };
-    // Fields: number, class, advisory or mandatory, access, process, device:inode, start, end.
-    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
-    locks.lines().any(|line| is_held(line, pid, file.ino()))
+    Locks::from_file("/proc/locks").is_ok_and(|locks| is_held(&locks, pid, file.ino()))
 }
 
-/// Whether this line of `/proc/locks` shows that `pid` holds an `flock` on the file with this
-/// inode.
-fn is_held(line: &str, pid: u32, inode: u64) -> bool {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, "FLOCK", _, _, holder, file, ..] = fields[..] else { return false };
-    let file = file.rsplit(':').next().and_then(|inode| inode.parse().ok());
-    holder.parse() == Ok(pid) && file == Some(inode)
+/// Whether `pid` has an `flock` on the file with this inode. The list also has the processes that
+/// wait for a lock, but a node never waits for its lock.
+fn is_held(locks: &Locks, pid: u32, inode: u64) -> bool {
+    let Ok(pid) = i32::try_from(pid) else { return false };
+    let mut flocks = locks.0.iter().filter(|lock| lock.lock_type == LockType::FLock);
+    flocks.any(|lock| lock.pid == Some(pid) && lock.inode == inode)
 }
 
 /// Voluntary and involuntary context switches of all threads of these processes.
@@ -69,32 +70,21 @@ fn process_switches(pid: u32) -> u64 {
 
 /// A thread that has exited counts as zero.
 fn thread_switches(status: &Path) -> u64 {
-    let text = fs::read_to_string(status).unwrap_or_default();
-    let lines = text.lines().filter(|line| line.contains("ctxt_switches:"));
-    lines.filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).sum()
+    let Ok(status) = Status::from_file(status) else { return 0 };
+    status.voluntary_ctxt_switches.unwrap_or(0) + status.nonvoluntary_ctxt_switches.unwrap_or(0)
 }
 
 /// The resident memory of a process in bytes; zero if it has exited.
 pub(crate) fn resident_memory(process: u32) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    kibibytes(&status, "VmRSS:").unwrap_or(0)
-}
-
-fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
-    status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()
-}
-
-/// Returns bytes.
-fn kibibytes(status: &str, name: &str) -> Option<u64> {
-    Some(field(status, name)?.parse::<u64>().ok()? << 10)
+    let Ok(status) = Status::from_file(format!("/proc/{process}/status")) else { return 0 };
+    status.vmrss.unwrap_or(0) * KIB
 }
 
 /// Whether this process ignores SIGHUP, or that is unknown.
 pub(super) fn may_ignore_hangup() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = field(&status, "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    let Ok(status) = Status::from_file("/proc/self/status") else { return true };
     // SIGHUP is signal 1, which is the mask's lowest bit.
-    ignored.is_none_or(|mask| mask & 1 != 0)
+    status.sigign & 1 != 0
 }
 
 /// The number of files that this process has open, and their limit.
@@ -105,33 +95,41 @@ pub(crate) fn open_files() -> Option<(u64, u64)> {
 
 /// The limit on this process's memory of which the largest part is used.
 pub(crate) fn memory_limit() -> Option<MemoryLimit> {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let status = read("/proc/self/status");
-    let memory = read("/proc/meminfo");
-    let of_cgroup = cgroup_limit(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
-    // Each limit is paired with the field of `status` that counts towards it. `RssAnon` leaves out
+    let status = Status::from_file("/proc/self/status").ok()?;
+    let of_host = Meminfo::from_file("/proc/meminfo").ok().map(|memory| memory.mem_total);
+    let groups = ProcessCGroups::from_file("/proc/self/cgroup").ok();
+    let of_cgroup = groups.and_then(|groups| cgroup_limit(&groups, Path::new("/sys/fs/cgroup")));
+    // Each limit is paired with the field of `status` that counts towards it. `rssanon` leaves out
     // mapped files, which the kernel can evict.
     let limits = [
-        ("the host's memory", "RssAnon:", kibibytes(&memory, "MemTotal:")),
-        ("the memory limit of the container or service", "RssAnon:", of_cgroup),
-        ("the limit on data (`ulimit -d`)", "VmData:", getrlimit(Resource::Data).current),
-        ("the limit on address space (`ulimit -v`)", "VmSize:", getrlimit(Resource::As).current),
+        ("the host's memory", status.rssanon, of_host),
+        ("the memory limit of the container or service", status.rssanon, of_cgroup),
+        ("the limit on data (`ulimit -d`)", status.vmdata, getrlimit(Resource::Data).current),
+        (
+            "the limit on address space (`ulimit -v`)",
+            status.vmsize,
+            getrlimit(Resource::As).current,
+        ),
     ];
     let limits = limits.into_iter().filter_map(|(name, used, limit)| {
-        Some(MemoryLimit { name, used: kibibytes(&status, used)?, limit: limit?.max(1) })
+        Some(MemoryLimit { name, used: used? * KIB, limit: limit?.max(1) })
     });
     limits.max_by_key(|one| u128::from(one.used) * 1_000_000 / u128::from(one.limit))
 }
 
 /// The lowest memory limit of a process's control groups and their ancestors, in version 1 or 2.
-fn cgroup_limit(groups: &str, root: &Path) -> Option<u64> {
-    let groups =
-        groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
-            // A line is `ID:CONTROLLERS:PATH`, and version 2 names no controllers.
-            ("", path) => Some((root.join(path), "memory.max")),
-            ("memory", path) => Some((root.join("memory").join(path), "memory.limit_in_bytes")),
+fn cgroup_limit(groups: &ProcessCGroups, root: &Path) -> Option<u64> {
+    let groups = groups.0.iter().filter_map(|group| {
+        let path = group.pathname.strip_prefix('/')?;
+        match group.controllers.as_slice() {
+            // Version 2 names no controllers.
+            [] => Some((root.join(path), "memory.max")),
+            [name] if name == "memory" => {
+                Some((root.join("memory").join(path), "memory.limit_in_bytes"))
+            }
             _ => None,
-        });
+        }
+    });
     let limits = groups.filter_map(|(group, file)| {
         // The value `max` means no limit, and does not parse.
         let limit = |dir: &Path| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok();
@@ -184,9 +182,12 @@ mod tests {
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, limit).unwrap();
         }
-        assert_eq!(cgroup_limit("0::/pod/node\n", root.path()), Some(2000));
-        assert_eq!(cgroup_limit("5:cpu:/pod\n4:memory:/on/the/host\n", root.path()), Some(3000));
-        assert_eq!(cgroup_limit("0::/\n", root.path()), None);
+        let limit = |groups: &str| {
+            cgroup_limit(&ProcessCGroups::from_read(groups.as_bytes()).unwrap(), root.path())
+        };
+        assert_eq!(limit("0::/pod/node\n"), Some(2000));
+        assert_eq!(limit("5:cpu:/pod\n4:memory:/on/the/host\n"), Some(3000));
+        assert_eq!(limit("0::/\n"), None);
     }
 
     #[test]
@@ -197,11 +198,17 @@ mod tests {
 
     #[test]
     fn held_lock_is_matched_by_pid_and_inode() {
-        let line = "3: FLOCK  ADVISORY  WRITE 4259 00:2b:1234 0 EOF";
-        assert!(is_held(line, 4259, 1234));
-        assert!(!is_held(line, 4259, 12) && !is_held(line, 425, 1234));
-        assert!(!is_held("3: -> FLOCK  ADVISORY  WRITE 4259 00:2b:1234 0 EOF", 4259, 1234));
-        assert!(!is_held("3: POSIX  ADVISORY  WRITE 4259 00:2b:1234 0 EOF", 4259, 1234));
-        assert!(!is_held("", 0, 0));
+        let locks = |text: &str| Locks::from_read(text.as_bytes()).unwrap();
+        let held = locks("3: FLOCK  ADVISORY  WRITE 4259 00:2b:1234 0 EOF");
+        assert!(is_held(&held, 4259, 1234));
+        assert!(!is_held(&held, 4259, 12) && !is_held(&held, 425, 1234));
+        assert!(!is_held(&locks("3: POSIX  ADVISORY  WRITE 4259 00:2b:1234 0 EOF"), 4259, 1234));
+        assert!(!is_held(&locks(""), 0, 0));
+    }
+
+    #[test]
+    fn the_memory_limit_is_in_bytes() {
+        let memory = memory_limit().unwrap();
+        assert!(1 << 16 < memory.used && memory.used < memory.limit);
     }
 }

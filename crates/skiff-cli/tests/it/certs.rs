@@ -479,6 +479,18 @@ fn files_saved_on_windows_work() {
 }
 
 #[test]
+fn a_tree_in_utf_16_works() {
+    let site = Site::new();
+    for (path, text) in site.files("certs").into_iter().filter(|(path, _)| path.is_file()) {
+        let marked = format!("\u{feff}{text}");
+        let bytes: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(path, bytes).unwrap();
+    }
+    site.ok("add certs --role read x");
+    site.ok("show certs");
+}
+
+#[test]
 fn invalid_certificate_files_are_reported_by_name() {
     let site = Site::new();
     let other = Site::new();

@@ -6,12 +6,10 @@
 
 use std::{
     env,
-    fs::{File, OpenOptions},
+    fs::File,
     io::{self, BufReader, Read, Seek, Write},
     path::Path,
 };
-
-use skiff::disk::portable;
 
 /// The bytes that a spool with a directory keeps in memory before it moves to a file.
 const MEMORY_BYTES: usize = 4 << 20;
@@ -20,7 +18,8 @@ const COPY_BYTES: usize = 256 << 10;
 pub(crate) enum Spool {
     Memory(Vec<u8>),
     File {
-        /// Has no name, so neither a crash nor a cancelled snapshot leaves it behind.
+        /// The system deletes it once it is closed, so neither a crash nor a cancelled snapshot
+        /// leaves it behind.
         file: File,
         /// The bytes of content. A failed write may leave more in the file.
         length: u64,
@@ -71,7 +70,7 @@ impl Spool {
 
     /// Moves the content to a new file, and appends `bytes`. An error leaves the content in place.
     fn move_to(&mut self, directory: &Path, bytes: &[u8]) -> io::Result<()> {
-        let mut file = unnamed_file(directory)?;
+        let mut file = tempfile::tempfile_in(directory)?;
         self.copy_to(&mut file)?;
         file.write_all(bytes)?;
         let length = file.stream_position()?;
@@ -85,16 +84,4 @@ fn both_failed(in_data_dir: &io::Error, temporary: &Path, in_temporary: &io::Err
         "in options.dataDir: {in_data_dir}; in {}: {in_temporary}",
         temporary.display()
     ))
-}
-
-fn unnamed_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("skiff-parts-{}.tmp", cuid2::create_id()));
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create_new(true);
-    // Another user could open the file before it is removed, and read the state later.
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.open(&path)?;
-    portable::remove_file(&path)?;
-    Ok(file)
 }

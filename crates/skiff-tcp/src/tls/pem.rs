@@ -11,6 +11,7 @@ use std::{
     str::FromStr,
 };
 
+use encoding_rs::{Encoding, UTF_8};
 use rustls::pki_types::pem::{self, PemObject};
 
 use super::TlsError;
@@ -165,15 +166,12 @@ fn read_file(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, and drops all byte-order marks.
 fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
+    let (text, encoding, _) = UTF_8.decode(bytes);
+    // A tool that appends a newline to a UTF-16 file adds half a character.
+    let ends_in_half = encoding != UTF_8 && !bytes.len().is_multiple_of(2);
+    let text =
+        if ends_in_half { text.trim_end_matches(char::REPLACEMENT_CHARACTER) } else { &text };
+    // Concatenated files have a mark at the start of each part.
     text.replace('\u{feff}', "")
 }
 
@@ -190,7 +188,7 @@ pub(super) fn sections<T: PemObject>(bytes: &[u8], kind: &str) -> Result<Vec<T>,
     check_markers(&decoded)?;
     // A UTF-8 section that was appended to a UTF-16 file decodes to other characters, and would be
     // skipped without an error.
-    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let is_utf16 = Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8);
     if is_utf16 && bytes.windows(10).any(|window| window == b"-----BEGIN") {
         let line = decoded.split('\n').count();
         return Err(format!("line {line} is not UTF-16 like the rest; save the file as UTF-8"));

@@ -15,11 +15,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Error, Result, bail};
 use skiff_wal::portable;
 
 use super::platform::{keep_owner, private_dir, with_mode};
-use crate::logging;
+use crate::{encoding, logging};
 
 pub(super) const CA: &str = "ca.crt";
 pub(super) const CERT: &str = "tls.crt";
@@ -48,10 +48,12 @@ pub(super) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-/// Reads a text file, without a byte-order mark and with Unix line endings.
+/// Reads a text file, without byte-order marks and with Unix line endings.
 pub(super) fn read(path: &Path) -> Result<String> {
     let context = || format!("cannot read {}", path.display());
-    let text = fs::read_to_string(path).with_context(context)?;
+    let bytes = fs::read(path).with_context(context)?;
+    let text = encoding::decode(&bytes).map_err(Error::msg).with_context(context)?;
+    // Concatenated files have a mark at the start of each part.
     Ok(text.replace('\u{feff}', "").replace("\r\n", "\n"))
 }
 

@@ -23,13 +23,19 @@ fn other_line_ends_and_encodings_work() {
     let dir = tempdir().unwrap();
     let one = Ca::new("one");
     let two = Ca::new("two");
-    let variants: [fn(&str) -> Vec<u8>; 6] = [
+    let variants: [fn(&str) -> Vec<u8>; 8] = [
         |text| text.replace('\n', "\r\n").into(),
         |text| format!("\u{feff}{text}").replace("\n-----BEGIN", "\n\u{feff}-----BEGIN").into(),
         |text| text.replace("\n-----BEGIN", "-----BEGIN").trim_end().into(),
         |text| text.replace('\n', " \n    ").into(),
         |text| text.replace("-----BEGIN", "subject=CN = x\n-----BEGIN").into(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        // A tool that is unaware of UTF-16 has appended a newline.
+        |text| {
+            let marked = format!("\u{feff}{}", text.trim_end());
+            marked.encode_utf16().flat_map(u16::to_le_bytes).chain(*b"\n").collect()
+        },
     ];
     for variant in variants {
         write_all(dir.path(), [&one, &two]);
