@@ -135,7 +135,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["connect", "filesystem", "group_copy", "logging", "signals", "stack"],
     &["peer_files"],
     &["output"],
-    &["clock", "error", "machine", "parse", "platform", "version"],
+    &["clock", "encoding", "error", "machine", "parse", "platform", "version"],
 ];
 
 /// Directories below `crates/`, and the layers of the modules in them.
