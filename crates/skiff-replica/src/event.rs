@@ -401,6 +401,18 @@ pub enum Refusal {
         /// The highest committed index that the peer is known to have had.
         seen: Index,
     },
+    /// The peer runs a release of Skiff before 0.1.3, with which this one shares no cluster.
+    #[error(
+        "`{name}` runs a release of Skiff before 0.1.3 (feature level {theirs}), which this release \
+         cannot work with: upgrade through 0.1.3, one node at a time, or stop all nodes and start \
+         them with this release"
+    )]
+    OldRelease {
+        /// The peer's name.
+        name: String,
+        /// The highest [feature level](crate::FEATURE_LEVEL) that the peer supports.
+        theirs: u32,
+    },
     /// The peer does not support this cluster's [feature level](crate::FEATURE_LEVEL).
     #[error(
         "the cluster uses feature level {used}, but `{name}` supports up to {theirs}: upgrade that node"

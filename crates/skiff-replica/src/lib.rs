@@ -13,6 +13,7 @@ mod error;
 mod event;
 mod input;
 mod job;
+mod level;
 mod lineage;
 mod local;
 mod log_io;
@@ -53,6 +54,7 @@ pub use error::{
 pub use event::{Event, Refusal};
 pub use input::{Call, CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::{Job, Task};
+pub use level::{FEATURE_LEVEL, MIN_PEER_LEVEL};
 pub use lineage::Lineage;
 #[doc(hidden)]
 pub use lineage::{heir_of, inherit};
@@ -75,9 +77,7 @@ pub use replica::Replica;
 #[doc(hidden)]
 pub use sessions::{Environment, RESTART_REJECTIONS};
 pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
-pub use settings::{
-    CommandCheck, FEATURE_LEVEL, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start,
-};
+pub use settings::{CommandCheck, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start};
 pub use skiff_core as core;
 pub use skiff_core::{Apply, Index, Instant, LogTime, Position, Term, Token};
 pub use skiff_storage as storage;

@@ -18,51 +18,13 @@ use skiff_storage::{
 
 use crate::{
     error::StartError,
+    level::{FEATURE_LEVEL, MIN_PEER_LEVEL},
     machine::{Encoded, Opened, Snapshots},
-    sessions::Rejections,
     types::{GENESIS_BYTES, catch},
 };
 
 /// Checks that bytes are a valid command for the state machine, before they enter the log.
 pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
-
-/// The highest feature level of this release. A level defines the permitted messages and entries.
-///
-/// | level | adds |
-/// |---|---|
-/// | 1 | the base protocol |
-/// | 2 | digests |
-/// | 3 | extended serde encodings; members' state machine versions; declining a replacement |
-/// | 4 | leases; priorities; demotion; commands that return their index |
-/// | 5 | feed holds; sharing the log time |
-/// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT); rare hellos in busy groups |
-/// | 7 | the comparison of [rejections](crate::StateMachine::IS_REJECTION); digests by time; the second rules of `skiff-sqlite` |
-pub const FEATURE_LEVEL: u32 = 7;
-
-/// From this feature level on, the log and the session table may have a record of rejections.
-pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
-/// From this feature level on, a node skips outdated digest entries, so they may be frequent.
-pub(crate) const TIMED_DIGESTS: u32 = 7;
-/// The first feature level whose profile shows that a store is blocked, rather than full.
-pub(crate) const STORE_CAUSES: u32 = 7;
-/// From this feature level on, the log may contain environment entries.
-pub(crate) const ENVIRONMENT: u32 = 6;
-/// From this feature level on, a group's replica expects no periodic hellos from other members.
-pub(crate) const RARE_HELLOS: u32 = 6;
-/// From this feature level on, members share the log time that has passed since their last entry.
-pub(crate) const SHARED_CLOCK: u32 = 5;
-/// From this feature level on, the log and the session table may contain feed holds.
-pub(crate) const FEED_HOLDS: u32 = 5;
-/// From this feature level on, a node knows demotions, commands that return their index, and
-/// profiles, in which peers report their lease and priority settings.
-pub(crate) const APPLICATION_API: u32 = 4;
-/// From this feature level on, a new node can decline to replace a member. It does so by sending
-/// its current ID as its former one.
-pub(crate) const DECLINED_REPLACEMENT: u32 = 3;
-/// From this feature level on, a node decodes the extended forms of serde values.
-pub(crate) const EXTENDED_ENCODING: u32 = 3;
-/// From this feature level on, the log may contain digest entries.
-pub(crate) const DIGESTS: u32 = 2;
 
 /// The settings of one replica.
 #[derive(Clone, Debug)]
@@ -88,8 +50,10 @@ pub struct Settings {
     pub nonce: u64,
     /// A random number for the instance ID, used if this node bootstraps a cluster.
     pub instance_seed: u128,
-    /// The highest feature level to use: [`FEATURE_LEVEL`], or less to match an older release.
+    /// The node's own feature level: [`FEATURE_LEVEL`], unless a test stands in for another release.
     pub feature_level: u32,
+    /// The lowest feature level of a peer: [`MIN_PEER_LEVEL`], except in such a test.
+    pub min_peer_level: u32,
     /// A random node ID, used if the node must rejoin after losing its data.
     pub fresh_node: NodeId,
     /// The state machine's snapshot format.
@@ -196,6 +160,7 @@ impl Settings {
             nonce,
             instance_seed,
             feature_level: FEATURE_LEVEL,
+            min_peer_level: MIN_PEER_LEVEL,
             fresh_node: NodeId(instance_seed.rotate_left(64)),
             machine: MachineFormat::of::<M>(),
             check: check::<M::Command>,

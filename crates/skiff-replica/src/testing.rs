@@ -14,6 +14,7 @@ use crate::{
     bootstrap::restart,
     context::Context,
     job::Job,
+    level::FEATURE_LEVEL,
     local::Local,
     log_io::LogIo,
     machine::{Opened, Stateless},
@@ -37,7 +38,8 @@ pub(crate) fn context() -> Context {
 pub(crate) fn peer(node: u64) -> Peer {
     let name = format!("n{node}");
     let standing = Standing::Member;
-    let hello = Hello { name, standing, instance: Some(1), ..Hello::default() };
+    let feature_level = FEATURE_LEVEL;
+    let hello = Hello { name, standing, instance: Some(1), feature_level, ..Hello::default() };
     Peer { node: NodeId(node.into()), boot: 1, hello }
 }
 

@@ -87,6 +87,8 @@ pub(crate) enum Refusal {
     Tls,
     Denied,
     OtherCluster,
+    /// The node runs a release that this program does not work with.
+    OldRelease,
     /// A host does not run the group, or needs one to be named.
     Group,
 }
@@ -145,6 +147,7 @@ impl SurveyedNode {
                     "ETLS" => Some(Refusal::Tls),
                     "EDENIED" => Some(Refusal::Denied),
                     "EOTHERCLUSTER" => Some(Refusal::OtherCluster),
+                    "ETOOOLD" => Some(Refusal::OldRelease),
                     "EGROUP" => Some(Refusal::Group),
                     _ => None,
                 };

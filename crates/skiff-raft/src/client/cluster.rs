@@ -36,7 +36,7 @@ use super::{
     balancer::Redials,
     discovery::Discovery,
     instances::Instances,
-    link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, Presence, TLS_FAILED, refusal},
+    link::{Attempt, FAILURE_POLL, Link, OTHER_INSTANCE, Presence, TLS_FAILED, TOO_OLD, refusal},
 };
 use crate::{error::StartError, random::random_u64, threads::lock};
 
@@ -341,15 +341,16 @@ impl Cluster {
                     Err(reason) => refused = Some(reason),
                 }
             }
-            // If the wait times out, a TLS failure at one address explains more than the timeout.
-            let tls_failure = refused.clone().filter(|it| has_code(it, TLS_FAILED));
+            // If the wait times out, either failure at one address explains more than the timeout.
+            let cause =
+                refused.clone().filter(|it| has_code(it, TLS_FAILED) || has_code(it, TOO_OLD));
             if let (Some(refused), false) = (refused, may_connect) {
                 return Err(refused);
             }
             let poll = deadline.min(Instant::now() + FAILURE_POLL);
             if timeout_at(poll, up.changed()).await.is_err() && poll == deadline {
                 let timeout = Refused::Timeout { outcome: Outcome::NotApplied, position: None };
-                return Err(tls_failure.unwrap_or(timeout));
+                return Err(cause.unwrap_or(timeout));
             }
         }
     }
@@ -385,8 +386,7 @@ impl Cluster {
         link.refused().map_or(Attempt::NotSent, |refused| Attempt::Answered(Err(refused)))
     }
 
-    /// The link to this address. Fails if the address is invalid, or belongs to another cluster or
-    /// instance.
+    /// The link to this address. Fails if the address is invalid, or if its node is refused.
     pub(super) fn link(&self, address: &str) -> Result<Arc<Link>, Refused> {
         let link = self.open(address)?;
         link.refused().map_or(Ok(link), Err)

@@ -98,7 +98,9 @@ mod tests {
         fn send(&self, sent: Envelope) -> Result<(), NotSent> {
             let body = match sent.body {
                 Body::Hello(hello) => {
-                    Body::Hello(Box::new(Hello { address: self.address.clone(), ..*hello }))
+                    let address = self.address.clone();
+                    let feature_level = skiff_replica::FEATURE_LEVEL;
+                    Body::Hello(Box::new(Hello { address, feature_level, ..*hello }))
                 }
                 Body::Request(request) => {
                     let leader = Leader { name: "a".to_owned(), address: "leader".to_owned() };

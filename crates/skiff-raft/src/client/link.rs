@@ -27,11 +27,11 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    ChangeRejection, InstanceId, Refused,
+    InstanceId, Refused,
     core::NodeId,
     transport::{
-        Ask, Body, Connection, ConnectionError, Consistency, Envelope, Inbox, NotSent, Refusal,
-        Request, Transport, TransportError,
+        Ask, Body, Connection, ConnectionError, Envelope, Inbox, NotSent, Refusal, Request,
+        Transport, TransportError,
     },
 };
 use tokio::{
@@ -51,9 +51,7 @@ const FAILURE_GRACE: Duration = Duration::from_millis(250);
 /// Error codes that have no variant in [`Refused`].
 pub(super) const OTHER_INSTANCE: &str = "EOTHERINSTANCE";
 pub(super) const TLS_FAILED: &str = "ETLS";
-
-/// The first feature level that knows demotions and reads at an index.
-const APPLICATION_API: u32 = 4;
+pub(super) const TOO_OLD: &str = "ETOOOLD";
 
 /// The encoded response to a request, or the reason for its rejection.
 type Answer = Result<Bytes, Refused>;
@@ -98,8 +96,6 @@ struct State {
     instances: Arc<Instances>,
     /// The node's state machine version.
     version: AtomicU32,
-    /// The node's *feature level*, which numbers the protocol features that its release supports.
-    feature_level: AtomicU32,
     /// Whether the transport is connected. The node's hello may still be missing.
     connected: AtomicBool,
     /// Whether the node's latest hello named an instance.
@@ -125,6 +121,8 @@ enum Node {
     Up(String),
     /// Belongs to the cluster with this name, which is not the client's.
     OtherCluster(String),
+    /// Runs a release that this client does not work with. The text gives the ways to upgrade.
+    OldRelease(String),
     /// Shutting down, and accepts only status requests.
     Leaving,
     /// Belongs to this instance of the cluster, which is not the one that the client met first.
@@ -171,7 +169,6 @@ impl Link {
             cluster: cluster.to_owned(),
             instances,
             version: AtomicU32::new(0),
-            feature_level: AtomicU32::new(0),
             connected: AtomicBool::new(false),
             has_instance: AtomicBool::new(false),
             is_removed: AtomicBool::new(false),
@@ -262,6 +259,7 @@ impl Link {
             Node::Up(_) | Node::Leaving => Presence::NoInstanceYet,
             Node::OtherInstance(_) => Presence::OtherInstance,
             Node::OtherCluster(_) => Presence::Absent,
+            Node::OldRelease(_) => Presence::Unreachable,
             Node::Unknown => {
                 drop(node);
                 let is_absent = self.connection.last_error().is_some_and(|error| error.no_group);
@@ -326,7 +324,8 @@ impl Link {
         self.ask(ask, deadline).await
     }
 
-    /// The error to report if the node belongs to another cluster or instance, or TLS fails.
+    /// The error to report if the node belongs to another cluster or instance, if its release is too
+    /// old, or if TLS fails.
     pub(super) fn refused(&self) -> Option<Refused> {
         let address = &self.state.address;
         let ours = &self.state.cluster;
@@ -341,39 +340,32 @@ impl Link {
                 OTHER_INSTANCE,
                 self.state.instances.describe_conflict(*theirs, address),
             )),
+            Node::OldRelease(reason) => {
+                Some(refusal(TOO_OLD, format!("cannot use the node at {address}: {reason}")))
+            }
             Node::Unknown => self.final_failure(),
             Node::Up(_) | Node::Leaving => None,
         }
     }
 
-    /// The error to report if the node's release would drop this request without an answer.
-    fn unsupported(&self, ask: &Ask) -> Option<Refused> {
-        let action = match ask {
-            Ask::Demote { .. } => "demote a voter",
-            Ask::Query { consistency: Consistency::AtLeast(_), .. } => "wait for an index",
-            Ask::StartReplica { .. } if !self.state.accepts_replicas.load(Ordering::Relaxed) => {
-                let address = &self.state.address;
-                let message = format!(
-                    "{address} does not accept replicas: it must be a host whose program calls \
-                     `HostBuilder::accept_replicas`, which may need a newer release of Skiff"
-                );
-                return Some(refusal("ENOTACCEPTING", message));
-            }
-            _ => return None,
-        };
-        let level = self.state.feature_level.load(Ordering::Relaxed);
-        (1..APPLICATION_API).contains(&level).then(|| {
-            let address = &self.state.address;
-            let message = format!(
-                "the node at {address} runs a release of Skiff that cannot {action}: upgrade it"
-            );
-            Refused::Change { why: ChangeRejection::TooOld, message }
-        })
+    /// The error to report if the request starts a replica, and the node is no host that accepts
+    /// one. A standalone node does not know the request.
+    fn refuse_replica(&self, ask: &Ask) -> Option<Refused> {
+        let starts_replica = matches!(ask, Ask::StartReplica { .. });
+        if !starts_replica || self.state.accepts_replicas.load(Ordering::Relaxed) {
+            return None;
+        }
+        let address = &self.state.address;
+        let message = format!(
+            "{address} does not accept replicas: it must be a host whose program calls \
+             `HostBuilder::accept_replicas`"
+        );
+        Some(refusal("ENOTACCEPTING", message))
     }
 
     /// Sends a request once, and waits for its response until the deadline.
     pub(super) async fn ask(&self, ask: Ask, deadline: Instant) -> Attempt {
-        if let Some(refused) = self.unsupported(&ask) {
+        if let Some(refused) = self.refuse_replica(&ask) {
             return Attempt::Answered(Err(refused));
         }
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();

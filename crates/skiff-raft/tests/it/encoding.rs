@@ -1,9 +1,9 @@
 //! Commands and responses that fail to encode or decode.
 
 mod depth;
+mod responses;
 mod round_trips;
 mod skipped;
-mod upgrades;
 mod values;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -27,6 +27,7 @@ mod in_process;
 mod isolation;
 mod machine_faults;
 mod membership;
+mod old_releases;
 mod on_demand;
 mod options;
 mod original;

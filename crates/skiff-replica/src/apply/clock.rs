@@ -13,8 +13,8 @@ use skiff_transport::Body;
 use super::Member;
 use crate::{
     context::Context,
+    level::SHARED_CLOCK,
     local::{Local, MILLISECOND},
-    settings::SHARED_CLOCK,
     types::LinkId,
 };
 

@@ -13,10 +13,10 @@ use crate::{
     error::Refused,
     event::Event,
     job::Job,
+    level::{DIGESTS, TIMED_DIGESTS},
     machine::Encoded,
     peers::Peer,
     requests::{Stage, validation::raise_feature_level},
-    settings::{DIGESTS, TIMED_DIGESTS},
 };
 
 const NO_DIGEST: &str = "comparing state machines that provide no digest";

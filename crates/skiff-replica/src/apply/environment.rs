@@ -14,10 +14,10 @@ use skiff_core::{Instant, Payload, Raft, Term, Token};
 use super::Member;
 use crate::{
     context::Context,
+    level::{ENVIRONMENT, REJECTIONS},
     local::MILLISECOND,
     requests::validation::raise_feature_level,
     sessions::Environment,
-    settings::{ENVIRONMENT, REJECTIONS},
 };
 
 /// The wall clock may move this far against the log time before an entry corrects it.

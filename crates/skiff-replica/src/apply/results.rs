@@ -41,10 +41,10 @@ use crate::{
     comparison::{Comparison, ComparisonSubject},
     context::Context,
     event::Event,
+    level::REJECTIONS,
     machine::{MachineResults, MigrationOutcome},
     requests::validation::raise_feature_level,
     sessions::RESTART_REJECTIONS,
-    settings::REJECTIONS,
     types::GENESIS,
 };
 

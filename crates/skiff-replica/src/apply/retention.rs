@@ -36,7 +36,7 @@ use self::{
 };
 use super::Member;
 use crate::{
-    context::Context, event::Event, sessions::FeedHold, settings::FEED_HOLDS, status::HeldLog,
+    context::Context, event::Event, level::FEED_HOLDS, sessions::FeedHold, status::HeldLog,
 };
 
 /// The profile of a node that does not run as a member yet, and so serves no feed.

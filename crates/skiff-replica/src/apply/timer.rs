@@ -18,10 +18,10 @@ use crate::{
     context::Context,
     error::CommandError,
     event::Event,
+    level::SHARED_CLOCK,
     local::{Local, MILLISECOND},
     requests::validation,
     sessions::Proposal,
-    settings::SHARED_CLOCK,
 };
 
 /// After a crash of all nodes, only the log knows the time. So while a timer is set, the leader

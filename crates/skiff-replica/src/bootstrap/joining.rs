@@ -20,10 +20,10 @@ use crate::{
     error::{NotKept, ReplicaError, StartError},
     event::Event,
     job::Job,
+    level::{ENVIRONMENT, REJECTIONS},
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
-    settings::{ENVIRONMENT, REJECTIONS},
     types::GENESIS,
 };
 

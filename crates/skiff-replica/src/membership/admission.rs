@@ -14,11 +14,11 @@ use crate::{
     apply::Member,
     context::Context,
     event::Event,
+    level::DECLINED_REPLACEMENT,
     lineage::Lineage,
     local::{Local, SECOND},
     peers::Links,
     policy::Admission,
-    settings::DECLINED_REPLACEMENT,
     types::LinkId,
     view::{View, member_at, member_named},
 };

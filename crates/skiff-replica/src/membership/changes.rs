@@ -21,9 +21,9 @@ use crate::{
     context::Context,
     error::{ChangeRejection, Outcome, Refused},
     event::Refusal,
+    level::APPLICATION_API,
     peers::{Links, Peer},
     requests::{ChangeRequest, Operation, Stage, validation::lacks_application_api},
-    settings::APPLICATION_API,
     types::LinkId,
     view::{View, member_at, member_named},
 };

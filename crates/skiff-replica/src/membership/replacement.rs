@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use skiff_core::{Change, Index, Membership, NodeId, Raft};
 use skiff_transport::Fitness;
 
-use crate::{context::Context, settings::FEED_HOLDS, status::Waiting, view::View};
+use crate::{context::Context, level::FEED_HOLDS, status::Waiting, view::View};
 
 /// Tells the core which learners may replace a voter. Every role does, since any voter may lead
 /// next.

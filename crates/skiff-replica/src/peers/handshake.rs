@@ -129,11 +129,16 @@ impl Handshake<'_> {
         Ok(if boot == Verdict::Accept { name } else { boot })
     }
 
-    /// Each side must support the feature level that the other's cluster uses.
+    /// The peer must understand all messages of this node, and each side must support the feature
+    /// level that the other's cluster uses.
     fn verify_level(&self) -> Result<(), Refusal> {
         let hello = &self.peer.hello;
         let name = hello.name.clone();
         let theirs = hello.feature_level;
+        // The level in use does not keep an old release out, because it is often 1 or 2.
+        if theirs < self.local.settings.min_peer_level {
+            return Err(Refusal::OldRelease { name, theirs });
+        }
         let used = self.view.members.map_or(0, |members| members.level);
         if theirs < used {
             return Err(Refusal::TooOld { name, theirs, used });

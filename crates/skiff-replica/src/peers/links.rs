@@ -6,7 +6,7 @@ use skiff_core::{Index, Instant, NodeId, Term};
 use skiff_storage::InstanceId;
 use skiff_transport::{Hello, Profile, Standing};
 
-use crate::{settings::EXTENDED_ENCODING, types::LinkId};
+use crate::{level::EXTENDED_ENCODING, types::LinkId};
 
 /// A connection.
 #[derive(Debug, Default)]

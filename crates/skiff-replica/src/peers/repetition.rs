@@ -29,7 +29,7 @@ use skiff_core::{Index, Instant, Raft};
 use skiff_transport::{Fitness, Hello, Profile};
 
 use super::links::Links;
-use crate::{local::Local, settings::RARE_HELLOS, types::LinkId};
+use crate::{level::RARE_HELLOS, local::Local, types::LinkId};
 
 /// An unchanged hello is sent again after this many hello intervals: 30 s on a host.
 const REFRESH_INTERVALS: u64 = 15;

@@ -5,8 +5,8 @@ use skiff_transport::{Body, Fitness, Profile};
 
 use super::{Replica, phase::Phase};
 use crate::{
+    level::APPLICATION_API,
     membership::{fitness, shutdown::Shutdown},
-    settings::APPLICATION_API,
     types::LinkId,
 };
 

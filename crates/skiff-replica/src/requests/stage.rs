@@ -8,9 +8,9 @@ use skiff_transport::{Ask, Consistency, MemberChange};
 use crate::{
     error::EntryPosition,
     input::{Call, LocalRequest},
+    level::DIGESTS,
     local::Local,
     sessions::{HoldChange, Proposal},
-    settings::DIGESTS,
     types::LinkId,
 };
 

@@ -8,11 +8,11 @@ use skiff_transport::Fitness;
 use crate::{
     error::{Outcome, Refused},
     input::LocalCommand,
+    level::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS, STORE_CAUSES},
     local::Local,
     log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
     sessions::Proposal,
-    settings::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS, STORE_CAUSES},
     status::RefusalCause,
     types::is_remote,
     view::View,

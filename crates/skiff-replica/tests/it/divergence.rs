@@ -5,7 +5,10 @@ use skiff_replica::{
 };
 use skiff_transport::Body;
 
-use crate::world::{Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, three_forwarding};
+use crate::world::{
+    Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, three_forwarding,
+    upgraded_without_c,
+};
 
 fn compare(world: &mut World, name: &str) -> CallId {
     world.call(name, Call::Compare, TIMEOUT)
@@ -235,24 +238,13 @@ fn state_replaced_by_a_snapshot_is_not_reported_as_diverged() {
 
 #[test]
 fn comparison_requires_every_member_to_support_its_feature_level() {
-    let mut world = World::new();
-    for name in ["a", "b", "c"] {
-        let level = (name == "c").then_some(1);
-        let spec = Spec { level, ..Spec::peers(&["a", "b", "c"]) };
-        world.add(name, spec.forwarding());
-    }
-    world.elect();
-    let asked = ["a", "b"].map(|name| compare(&mut world, name));
-    for call in asked {
-        // A leader of an older version does not know this request.
+    let mut world = upgraded_without_c(1);
+    for name in ["a", "b"] {
+        let call = compare(&mut world, name);
         let answer = world.wait(&call);
-        let Answer::Refused(refused) = answer else { panic!("{answer:?}") };
-        let is_known = matches!(refused, Refused::Unsupported { .. } | Refused::Timeout { .. });
-        assert!(is_known && refused.outcome() != Outcome::AppliedResponseLost, "{refused:?}");
+        assert!(matches!(answer, Answer::Refused(Refused::Unsupported { .. })), "{answer:?}");
     }
-    world.crash("c");
-    world.spec("c").level = None;
-    world.start("c");
+    world.upgrade("c");
     world.elect();
     world.run(2 * SECOND);
     let call = compare(&mut world, "a");

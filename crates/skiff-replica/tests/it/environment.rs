@@ -2,19 +2,31 @@
 
 use skiff_replica::{FEATURE_LEVEL, Index};
 
-use crate::world::{SECOND, Spec, World};
+use crate::world::{SECOND, Spec, World, old_cluster};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Three nodes, of which `c` has this feature level.
-fn world(level_of_c: Option<u32>, writes_environment: bool) -> World {
+fn world(writes_environment: bool) -> World {
     let mut world = World::new();
     for name in NAMES {
         let mut spec = Spec::peers(&NAMES);
-        spec.level = level_of_c.filter(|_| name == "c");
-        spec.policy.writes_environment = writes_environment && spec.level.is_none();
+        spec.policy.writes_environment = writes_environment;
         world.add(name, spec);
     }
+    world.elect();
+    world.run(2 * SECOND);
+    world
+}
+
+/// A cluster of feature level 5 after a full stop, from which `c` has not returned.
+fn upgraded(writes_environment: bool) -> World {
+    let mut world = old_cluster(5);
+    world.crash("c");
+    for name in NAMES {
+        world.spec(name).policy.writes_environment = writes_environment;
+    }
+    world.upgrade("a");
+    world.upgrade("b");
     world.elect();
     world.run(2 * SECOND);
     world
@@ -30,9 +42,9 @@ fn applied(world: &World) -> Index {
 
 #[test]
 fn an_idle_leader_appends_one_entry() {
-    let without = world(None, false);
+    let without = world(false);
     assert_eq!(level(&without), 0);
-    let mut with = world(None, true);
+    let mut with = world(true);
     assert_eq!(level(&with), FEATURE_LEVEL);
     with.run(60 * SECOND);
     assert_eq!(applied(&with), applied(&without).next());
@@ -40,13 +52,10 @@ fn an_idle_leader_appends_one_entry() {
 
 #[test]
 fn no_entry_is_appended_until_the_last_member_is_upgraded() {
-    let mut mixed = world(Some(5), true);
-    assert_eq!(applied(&mixed), applied(&world(Some(5), false)));
-    assert_eq!(level(&mixed), 0);
+    let mut world = upgraded(true);
+    assert_eq!(applied(&world), applied(&upgraded(false)));
+    assert_eq!(level(&world), 0);
 
-    mixed.crash("c");
-    mixed.spec("c").level = None;
-    mixed.spec("c").policy.writes_environment = true;
-    mixed.start("c");
-    mixed.until("the feature level is in use", |world| level(world) == 6);
+    world.upgrade("c");
+    world.until("the feature level is in use", |world| level(world) == FEATURE_LEVEL);
 }

@@ -13,7 +13,6 @@ fn impostor(world: &World, member: &str) -> Stranger {
     stranger.boot = 99;
     stranger.hello.term = Term(99);
     stranger.hello.standing = wire::Standing::Member;
-    stranger.hello.feature_level = skiff_replica::FEATURE_LEVEL;
     stranger.hello.instance = status.instance.map(|instance| instance.0);
     stranger
 }
@@ -101,7 +100,6 @@ fn a_peer_cannot_change_its_name_during_a_connection() {
     let mut world = World::of_three();
     world.elect();
     let mut stranger = Stranger::new(7, "y");
-    stranger.hello.feature_level = skiff_replica::FEATURE_LEVEL;
     let link = stranger.meets(&mut world, "a");
     assert!(!world.was_closed("a", link));
     stranger.hello.name = "z".into();

@@ -248,7 +248,6 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
 fn an_empty_address_is_refused_at_once_and_admits_no_node() {
     let mut world = alone();
     let mut waiting = world::stranger::Stranger::new(5, "x");
-    waiting.hello.feature_level = skiff_replica::FEATURE_LEVEL;
     waiting.meets(&mut world, "a");
     for request in [add_voter(""), add_learner(""), replace("a", "")] {
         let call = world.call("a", request, LONG);
@@ -617,7 +616,6 @@ fn a_learner_that_lacks_its_initial_state_can_be_given_a_promotion() {
     world.elect();
     let mut learner = world::stranger::Stranger::new(5, "x");
     learner.hello.joins = skiff_transport::Joins::AsLearner;
-    learner.hello.feature_level = skiff_replica::FEATURE_LEVEL;
     learner.meets(&mut world, "a");
     world.run(SECOND / 10);
     let promotion = MemberChange::AddVoter { address: "x:9".into() };

@@ -160,7 +160,6 @@ fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
         world.run(SECOND);
         let mut stranger = Stranger::new(99, "z");
         stranger.hello.standing = wire::Standing::Member;
-        stranger.hello.feature_level = skiff_replica::FEATURE_LEVEL;
         stranger.hello.instance = world.status("a").instance.map(|instance| instance.0);
         for name in ["a", "b", "c"] {
             let link = stranger.meets(&mut world, name);

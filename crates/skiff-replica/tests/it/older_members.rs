@@ -1,64 +1,86 @@
-//! Leases, demotion and indexed commands in a cluster with members of feature level 2.
+//! Clusters that a release before 0.1.3 has run: its nodes are refused, and a member that has not
+//! returned since the upgrade keeps its recorded feature level.
 
-use skiff_replica::{Call, ChangeRejection, CommandError, Encoded, HoldChange, Refused};
+use skiff_replica::{CommandError, Event, HoldChange, MIN_PEER_LEVEL, Refusal};
 use skiff_transport::Ask;
 
-use crate::world::{Answer, SECOND, Spec, World, refused};
+use crate::world::{Answer, SECOND, Spec, World, old_cluster, refused, upgraded_without_c};
 
-/// `a` has the current feature level and leases, and `b` and `c` do not. Returns once `leader`
-/// leads.
-fn led_by(leader: &str) -> World {
-    let mut world = World::new();
-    for name in ["a", "b", "c"] {
-        let mut spec = Spec::peers(&["a", "b", "c"]).forwarding();
-        spec.level = (name != "a").then_some(2);
-        spec.policy.lease_drift_ppm = (name == "a").then_some(0);
-        world.add(name, spec);
-    }
-    let first = world.elect();
-    world.run(SECOND);
-    let transfer = world.call(&first, Call::Transfer(Some(leader.into())), SECOND);
-    assert!(matches!(world.wait(&transfer), Answer::Encoded(_)));
-    world.run(SECOND);
-    world
+fn add(world: &mut World, name: &str, by: i64) -> Answer {
+    let call = world.command(name, by);
+    world.wait(&call)
 }
 
-fn demote(world: &mut World, name: &str) -> Option<ChangeRejection> {
-    let call = world.ask("a", Ask::Demote { name: name.into() });
-    match world.wait(&call) {
-        Answer::Refused(Refused::Change { why, .. }) => Some(why),
-        Answer::Encoded(_) => None,
-        other => panic!("{other:?}"),
+/// The text with which the node has refused a peer of this feature level.
+fn refusal(world: &World, name: &str, level: u32) -> Option<String> {
+    world.events(name).iter().find_map(|event| match event {
+        Event::PeerRefused { reason: reason @ Refusal::OldRelease { theirs, .. }, .. } => {
+            (*theirs == level).then(|| reason.to_string())
+        }
+        _ => None,
+    })
+}
+
+#[test]
+fn an_upgraded_member_refuses_the_others_and_names_both_routes() {
+    for level in 1..MIN_PEER_LEVEL {
+        let mut world = old_cluster(level);
+        world.upgrade("a");
+        world.run(5 * SECOND);
+        let text = refusal(&world, "a", level).expect("a refusal");
+        assert!(text.contains("upgrade through 0.1.3"), "{text}");
+        assert!(text.contains("stop all nodes"), "{text}");
+        assert_eq!(world.status("a").leader, None);
+
+        // The old majority keeps serving, and its write survives the rest of the upgrade.
+        assert_eq!(add(&mut world, "b", 5), Answer::Response(5));
+        world.run(SECOND);
+        assert_eq!(world.value("a"), 0);
+        world.upgrade("b");
+        world.upgrade("c");
+        world.elect();
+        assert_eq!(add(&mut world, "a", 1), Answer::Response(6));
     }
 }
 
 #[test]
-fn an_older_leader_is_not_sent_requests_that_it_would_drop() {
-    let mut world = led_by("b");
-    assert_eq!(demote(&mut world, "a"), Some(ChangeRejection::TooOld));
-    let call = world.ask("a", Ask::IndexedCommand(1_i64.encode().unwrap()));
-    assert!(matches!(refused(&mut world, &call), CommandError::UpgradeRequired { .. }));
-    world.run(SECOND);
-    assert_eq!(world.value("b"), 0);
+fn an_old_node_cannot_join_although_the_level_in_use_allows_it() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    world.add("d", Spec { level: Some(6), ..Spec::peers(&[&leader]) });
+    world.run(5 * SECOND);
+    assert!(refusal(&world, &leader, 6).is_some());
+    let members = world.status(&leader).core.unwrap().membership;
+    assert_eq!(members.level, 0);
+    assert_eq!(members.nodes.len(), 3);
 }
 
 #[test]
-fn older_members_give_no_lease_and_cannot_be_demoted_but_accept_a_demotion() {
-    let mut world = led_by("a");
-    assert_eq!(world.health("a").lease, None);
-    assert_eq!(demote(&mut world, "b"), Some(ChangeRejection::TooOld));
-    assert_eq!(demote(&mut world, "a"), None);
-    world.elect_among(|name| name != "a");
-    let call = world.command("a", 5);
-    assert!(matches!(world.wait(&call), Answer::Response(5)));
-    assert!(!world.status("a").voter);
-}
-
-#[test]
-fn feed_holds_are_refused_while_a_member_is_older() {
-    for leader in ["a", "b"] {
-        let mut world = led_by(leader);
-        let call = world.ask("a", Ask::Hold(HoldChange::Release("outbox".into()).encode()));
-        assert!(matches!(refused(&mut world, &call), CommandError::UpgradeRequired { .. }));
+fn feed_holds_wait_for_a_member_that_has_not_returned() {
+    let hold = || Ask::Hold(HoldChange::Release("outbox".into()).encode());
+    let mut world = upgraded_without_c(4);
+    for name in ["a", "b"] {
+        let call = world.ask(name, hold());
+        let error = refused(&mut world, &call);
+        assert!(matches!(error, CommandError::UpgradeRequired { .. }), "{error:?}");
+        assert!(error.to_string().contains("member `c`"), "{error}");
     }
+    assert_eq!(add(&mut world, "a", 5), Answer::Response(5));
+
+    world.upgrade("c");
+    world.elect();
+    world.run(SECOND);
+    let call = world.ask("a", hold());
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
+}
+
+#[test]
+fn a_member_that_has_not_returned_can_be_demoted() {
+    let mut world = upgraded_without_c(2);
+    let call = world.ask("a", Ask::Demote { name: "c".into() });
+    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
+    assert_eq!(add(&mut world, "a", 5), Answer::Response(5));
+    world.upgrade("c");
+    world.until("it has caught up", |world| world.value("c") == 5);
+    assert!(!world.status("c").voter);
 }

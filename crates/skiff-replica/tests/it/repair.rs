@@ -127,6 +127,7 @@ fn meet(replica: &mut Replica) -> LinkId {
         address: "b:1".into(),
         standing: wire::Standing::Member,
         nonce: 4,
+        feature_level: skiff_replica::FEATURE_LEVEL,
         ..Hello::default()
     };
     let now = Instant(2_000_000);

@@ -137,17 +137,6 @@ fn a_stalled_follower_or_a_node_without_a_timeout_changes_nothing() {
 }
 
 #[test]
-fn voters_of_an_older_release_are_not_asked() {
-    let (mut world, leader, _) = cluster(&["a", "b", "c"], |spec| spec.level = Some(2));
-    world.record = Some(Vec::new());
-    world.spec(&leader).machine = STUCK;
-    world.command(&leader, 1);
-    world.run(2 * SECOND);
-    assert_eq!(reports(&world, &leader), [true]);
-    assert!(!world.record.unwrap().iter().any(|job| job.contains("body: Progress")));
-}
-
-#[test]
 fn a_leader_that_shuts_down_sends_a_delayed_commit_index() {
     let interval = |spec: &mut Spec| spec.policy.commit_interval = SECOND;
     let (mut world, leader, others) = cluster(&["a", "b", "c"], interval);

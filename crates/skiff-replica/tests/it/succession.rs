@@ -92,17 +92,14 @@ fn a_new_backlog_outweighs_a_priority() {
 }
 
 #[test]
-fn a_voter_of_any_release_precedes_a_last_resort() {
-    // A voter of level 2 cannot show that it is ahead of a stalled leader.
-    for (level, causes) in [(2, &CAUSES[..5]), (3, &CAUSES), (4, &CAUSES)] {
-        for (cause, (best, last)) in causes.iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair))) {
-            let world = cluster(|name, spec| {
-                spec.policy.last_resort = name == last;
-                spec.policy.priority = u32::from(name == last);
-                spec.level = (name == best).then_some(level);
-            });
-            assert_successor(world, cause, best);
-        }
+fn any_voter_precedes_a_last_resort() {
+    for (cause, (best, last)) in CAUSES.into_iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair)))
+    {
+        let world = cluster(|name, spec| {
+            spec.policy.last_resort = name == last;
+            spec.policy.priority = u32::from(name == last);
+        });
+        assert_successor(world, cause, best);
     }
 }
 

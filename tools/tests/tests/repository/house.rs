@@ -119,7 +119,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["event"],
     &["status", "settings", "lineage"],
     &["policy", "comparison", "commit_status", "taken_snapshot", "data_fault"],
-    &["machine"],
+    &["machine", "level"],
     &["sessions"],
     &["error"],
     &["types"],

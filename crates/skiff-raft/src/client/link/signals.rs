@@ -3,7 +3,7 @@
 use std::sync::{PoisonError, atomic::Ordering};
 
 use skiff_replica::{
-    InstanceId,
+    InstanceId, MIN_PEER_LEVEL, Refusal,
     transport::{Body, Connection, Envelope, Hello, HostInfo, Signal, Standing},
 };
 
@@ -14,6 +14,10 @@ impl State {
     fn classify(&self, hello: Hello) -> Node {
         if hello.cluster != self.cluster {
             return Node::OtherCluster(hello.cluster);
+        }
+        if hello.feature_level < MIN_PEER_LEVEL {
+            let refusal = Refusal::OldRelease { name: hello.name, theirs: hello.feature_level };
+            return Node::OldRelease(refusal.to_string());
         }
         match instance_of(&hello) {
             Some(theirs) if self.instances.is_other(theirs, &self.address) => {
@@ -53,7 +57,6 @@ impl State {
         // These are stored before `node` changes, which releases the requests that check
         // them.
         self.version.store(hello.machine_version, Ordering::Relaxed);
-        self.feature_level.store(hello.feature_level, Ordering::Relaxed);
         self.is_removed.store(hello.standing == Standing::Removed, Ordering::Relaxed);
         self.accepts_replicas.store(host.accepts_replicas, Ordering::Relaxed);
         let has_instance = instance_of(&hello).is_some();
@@ -109,8 +112,7 @@ impl State {
                 // stays: such a node closes the connection itself, and requests must still fail
                 // with that reason instead of a timeout.
                 self.node.send_if_modified(|node| {
-                    let was_up =
-                        matches!(node, Node::Up(_) | Node::OtherInstance(_) | Node::Leaving);
+                    let was_up = !matches!(node, Node::Unknown | Node::OtherCluster(_));
                     if was_up {
                         *node = Node::Unknown;
                     }

@@ -22,7 +22,9 @@ impl Connection for LeavingNode {
             }
             return Ok(());
         }
-        let hello = Hello { cluster: "c".to_owned(), leaving: true, ..Hello::default() };
+        let feature_level = skiff_replica::FEATURE_LEVEL;
+        let hello =
+            Hello { cluster: "c".to_owned(), leaving: true, feature_level, ..Hello::default() };
         let announcement = envelope(Body::Hello(Box::new(hello)));
         self.inbox.get().unwrap().tell(Signal::Received(announcement));
         assert_eq!(self.farewells.load(Ordering::Relaxed), 0, "the request is in flight");

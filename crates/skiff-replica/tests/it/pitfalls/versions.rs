@@ -1,7 +1,7 @@
 //! Nodes of two versions in one cluster.
 
 use skiff_replica::{
-    Call, Comparison, Consistency, Encoded, Event, Refused, transport::MemberChange,
+    Call, Comparison, Consistency, Encoded, Event, FEATURE_LEVEL, Refused, transport::MemberChange,
 };
 
 use super::done;
@@ -17,37 +17,31 @@ fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
     }
 }
 
-/// Entries of a new feature are not written while an old node is a member, even if it leads. Once
-/// it is removed, unreachable members count with the feature level that the log records.
+/// Entries of a new feature are not written while a member has yet to run a release that knows it.
+/// Once that member is removed, unreachable members count with the level that the log records.
 #[test]
 fn feature_waits_for_all_members() {
     let mut world = World::new();
     let names = ["a", "b", "c", "d"];
     for name in names {
-        let level = (name == "c").then_some(1);
-        world.add(name, Spec { level, ..Spec::peers(&names) }.forwarding());
+        world.add(name, Spec { level: Some(1), ..Spec::peers(&names) }.forwarding());
     }
-    let leader = world.elect();
-    if leader != "c" {
-        let call = world.call(&leader, Call::Transfer(Some("c".to_owned())), TIMEOUT);
-        assert!(matches!(world.wait(&call), Answer::Encoded(_)), "votes do not depend on versions");
+    world.elect();
+    world.crash("c");
+    for name in ["a", "b", "d"] {
+        world.upgrade(name);
     }
-    assert_eq!(world.elect(), "c");
-    assert!(compare(&mut world, "a").is_err());
-    let call = world.call("c", Call::Transfer(Some("a".to_owned())), TIMEOUT);
-    assert!(matches!(world.wait(&call), Answer::Encoded(_)));
-    assert_eq!(world.elect(), "a");
+    world.elect();
+    lead(&mut world, "a");
     let refused = compare(&mut world, "a").expect_err("one is old");
     assert!(
         matches!(&refused, Refused::Unsupported { what } if what.contains("`c`")),
         "{refused:?}"
     );
 
-    // An old leader's entries record no feature levels, so the next leader writes them again.
     world.until("the log tells who is new", |world| {
         let members = world.status("a").core.expect("it is a member").membership;
-        members.nodes.values().filter(|node| node.level == skiff_replica::FEATURE_LEVEL).count()
-            == 3
+        members.nodes.values().filter(|node| node.level == FEATURE_LEVEL).count() == 3
     });
     world.crash("b");
     let gone = MemberChange::Remove { name: "c".to_owned() };
@@ -67,12 +61,12 @@ fn feature_waits_for_all_members() {
 }
 
 /// Pitfall: nodes of two versions replicated but did not forward, so no new node could become a
-/// member. Here the leader, a follower and a new node are each old or new in turn.
+/// member. Here the leader, a follower and a new node each run this release or a later one in turn.
 #[test]
 fn mixed_versions_forward() {
-    for old in 1..7 {
+    for later in 1..7 {
         let spec = |place: usize, peers: &[&str]| Spec {
-            level: (old >> place & 1 == 1).then_some(1),
+            level: (later >> place & 1 == 1).then_some(FEATURE_LEVEL + 1),
             snapshots: Some(5),
             ..Spec::peers(peers).forwarding()
         };
@@ -87,7 +81,7 @@ fn mixed_versions_forward() {
         world.add("d", spec(2, &["b"]));
         world.until("it is a voter", |world| world.status("d").voter && world.value("d") == 20);
         let is_snapshot = |event: &Event| matches!(event, Event::SnapshotInstalled { .. });
-        assert!(world.events("d").iter().any(is_snapshot), "old: {old:b}");
+        assert!(world.events("d").iter().any(is_snapshot), "later: {later:b}");
         serve(&mut world, "d", 21);
         lead(&mut world, "d");
         serve(&mut world, "a", 22);

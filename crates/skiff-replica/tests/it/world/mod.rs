@@ -6,10 +6,10 @@
 
 mod calls;
 mod executor;
+mod later;
 pub(crate) mod machine;
 mod network;
 pub(crate) mod node;
-mod older;
 mod short;
 pub(crate) mod stranger;
 
@@ -28,7 +28,9 @@ use self::{
 };
 pub(crate) use self::{
     node::Spec,
-    short::{bytes, followers, instances, refused, three_forwarding},
+    short::{
+        bytes, followers, instances, old_cluster, refused, three_forwarding, upgraded_without_c,
+    },
 };
 
 pub(crate) const MS: u64 = 1_000_000;
@@ -164,6 +166,13 @@ impl World {
             let down = Signal::Down("the other side is gone".to_owned());
             self.send_signal(&other, link, down);
         }
+    }
+
+    /// Restarts a node of an earlier release with this one.
+    pub(crate) fn upgrade(&mut self, name: &str) {
+        self.crash(name);
+        self.spec(name).level = None;
+        self.start(name);
     }
 
     /// Crashes the node and empties its directory.
@@ -539,12 +548,8 @@ impl World {
             assert!(is_member, "{name} gives away what it does not keep");
         }
         if let Some((connection, (other, link))) = self.network.other(name, link) {
-            let is_old = |name: &str| self.nodes[name].spec.level == Some(1);
-            let envelope = match is_old(name) || is_old(&other) {
-                true => older::through(envelope),
-                false => Some(envelope),
-            };
-            let Some(envelope) = envelope else { return };
+            let is_later = self.nodes[name].spec.level > Some(skiff_replica::FEATURE_LEVEL);
+            let envelope = if is_later { later::from_later_release(&envelope) } else { envelope };
             if let Body::Raft { message: skiff_core::Message::Append(append), .. } = &envelope.body
                 && self.nodes[&other].spec.drops_entries
                 && !append.entries.is_empty()

@@ -65,7 +65,7 @@ pub(crate) struct Spec {
     pub(crate) snapshots_fail: bool,
     /// The size limit, in bytes, for a state that is sent in a single envelope.
     pub(crate) genesis_bytes: Option<usize>,
-    /// Caps the feature level. At level 1, the node neither sends nor receives later features.
+    /// The feature level of another release. An earlier one accepts peers of its own level.
     pub(crate) level: Option<u32>,
     /// The version of the state machine's data.
     pub(crate) version: u32,
@@ -265,6 +265,7 @@ impl Node {
         }
         if let Some(level) = self.spec.level {
             settings.feature_level = level;
+            settings.min_peer_level = settings.min_peer_level.min(level);
         }
         if self.spec.padded {
             settings.check = |_| Ok(());

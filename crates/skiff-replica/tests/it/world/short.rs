@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use skiff_replica::CommandError;
 
-use super::{Answer, CallId, Spec, World};
+use super::{Answer, CallId, SECOND, Spec, World};
 
 /// Returns the cluster instances that the running members belong to.
 pub(crate) fn instances(world: &World) -> BTreeSet<u128> {
@@ -33,5 +33,28 @@ pub(crate) fn three_forwarding() -> World {
     for name in ["a", "b", "c"] {
         world.add(name, Spec::peers(&["a", "b", "c"]).forwarding());
     }
+    world
+}
+
+/// Three forwarding members of an earlier release, which the membership records at this level.
+pub(crate) fn old_cluster(level: u32) -> World {
+    let mut world = World::new();
+    for name in ["a", "b", "c"] {
+        let spec = Spec { level: Some(level), ..Spec::peers(&["a", "b", "c"]) };
+        world.add(name, spec.forwarding());
+    }
+    world.elect();
+    world.run(SECOND);
+    world
+}
+
+/// Such a cluster after a full stop, from which only `a` and `b` have returned with this release.
+pub(crate) fn upgraded_without_c(level: u32) -> World {
+    let mut world = old_cluster(level);
+    world.crash("c");
+    world.upgrade("a");
+    world.upgrade("b");
+    world.elect();
+    world.run(2 * SECOND);
     world
 }

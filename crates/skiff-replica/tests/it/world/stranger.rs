@@ -20,6 +20,7 @@ impl Stranger {
             name: name.into(),
             address: format!("{name}:9"),
             nonce: 77,
+            feature_level: skiff_replica::FEATURE_LEVEL,
             // The maximum index, so that no node finds this peer's log shorter than before.
             durable: Index(u64::MAX),
             ..Hello::default()

@@ -1,10 +1,7 @@
-//! Emulates a version that knows only feature level 1, by removing later features from the messages
-//! that it sends and receives. Every message also gets unknown fields, as if a later version had
-//! written it.
+//! Emulates a later release, whose messages have fields that this one does not know.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use skiff_core::{Membership, Message, Payload};
-use skiff_transport::{Ask, Body, Envelope, wire};
+use skiff_transport::{Envelope, wire};
 
 /// Fields from this number onwards are alternative bodies, and an unknown body is rejected.
 const BODIES: u64 = 16;
@@ -14,49 +11,13 @@ const HELLO: u64 = 16;
 const UNKNOWN: u64 = 15;
 const UNKNOWN_IN_HELLO: u64 = 9_999;
 
-/// Converts an envelope to or from an old node. Returns `None` if level 1 has no such message.
-pub(crate) fn through(mut envelope: Envelope) -> Option<Envelope> {
-    match &mut envelope.body {
-        Body::Hello(hello) => {
-            (hello.level_in_use, hello.machine_version, hello.digest) = Default::default();
-        }
-        Body::Newcomer(newcomer) => newcomer.feature_level = 0,
-        Body::Request(request) if request.ask == Ask::Compare => return None,
-        Body::Raft { message: Message::Append(append), .. } => {
-            append.entries.iter_mut().for_each(|entry| forget_in(&mut entry.payload));
-        }
-        Body::Fetched(fetched) => {
-            fetched.entries.iter_mut().for_each(|entry| forget_in(&mut entry.payload));
-        }
-        Body::Genesis(genesis) => forget(&mut genesis.membership),
-        Body::Admission(admission) => {
-            forget(&mut admission.membership);
-            forget(&mut admission.genesis.membership);
-        }
-        Body::Offer(offer) => {
-            forget(&mut offer.membership);
-            offer.admits.as_mut().map(forget);
-        }
-        _ => {}
-    }
+/// The envelope that a node reads if a later release has sent this one.
+pub(crate) fn from_later_release(envelope: &Envelope) -> Envelope {
     let mut bytes = BytesMut::new();
-    wire::encode(&envelope, &mut bytes);
-    let read = wire::decode(with_unknown_fields(&bytes));
-    assert_eq!(read.as_ref(), Ok(&envelope), "fields that are not known are ignored");
-    Some(envelope)
-}
-
-fn forget_in(payload: &mut Payload) {
-    assert_ne!(*payload, Payload::Digest, "an old node is sent what it does not know");
-    if let Payload::Membership(members) = payload {
-        forget(members);
-    }
-}
-
-fn forget(members: &mut Membership) {
-    assert!(members.level < 2, "an old node is told of a level that it does not know");
-    members.level = 0;
-    members.nodes.values_mut().for_each(|node| node.level = 0);
+    wire::encode(envelope, &mut bytes);
+    let read = wire::decode(with_unknown_fields(&bytes)).expect("unknown fields are ignored");
+    assert_eq!(read, *envelope);
+    read
 }
 
 /// Adds one unknown field to the message and another to its body.
