@@ -224,8 +224,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// As [`command`](Self::command). A follower fails with [`CommandError::UpgradeRequired`] if
-    /// the leader's release cannot return the index.
+    /// As [`command`](Self::command).
     #[doc(alias = "read-your-writes")]
     pub async fn command_indexed(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! The node's conditions, `skiff status` and `skiff doctor` all describe the same problems, each in
 //! its own words. [`Problem::all`] is the only place that decides whether a problem exists. It reads
-//! nothing but the status, so the tools also run it on the status of an older release.
+//! nothing but the status, so the tools run it on the statuses that they fetch.
 //!
 //! For example, a status whose certificate ends tomorrow yields `Problem::Certificate`. The node
 //! reports that as the condition `certificate-expiring`, and the doctor prints the command that
@@ -150,10 +150,9 @@ impl<'a> Problem<'a> {
 
 fn refusal_cause(status: &Status) -> RefusalCause {
     use RefusalCause::{FilesGone, NoDescriptors, NoSpace, OtherMember, StoreBusy};
-    // An earlier release reports no cause, and takes every refusal for a lack of space.
-    let Some(name) = &status.writes_refused_cause else { return NoSpace };
+    let name = status.writes_refused_cause.as_deref();
     let known = [NoSpace, NoDescriptors, FilesGone, OtherMember];
-    known.into_iter().find(|cause| cause.as_str() == name).unwrap_or(StoreBusy)
+    known.into_iter().find(|cause| Some(cause.as_str()) == name).unwrap_or(StoreBusy)
 }
 
 fn unready(status: &Status) -> Option<Problem<'_>> {

@@ -121,7 +121,7 @@ impl Bootstrap {
         let survey = self.agreement.survey(rejoins, cx.links(), &cx.local);
         let list = PeerList {
             // No peer creates a cluster while a list is open, so a node that knows of an existing
-            // cluster keeps its list open. That also stops a release that cannot compare imports.
+            // cluster keeps its list open. So does one that finds another import.
             is_closed: survey.is_closed && !survey.sees_cluster() && survey.has_equal_imports,
             nodes: survey.list.iter().cloned().collect(),
             unresolved: survey.unresolved.clone(),

@@ -30,7 +30,7 @@ impl Replica {
     /// Calls [`request`](Self::request) with the equivalent of `ask`, or refuses it if it has none.
     #[deprecated(since = "0.1.2", note = "use `request`")]
     pub fn ask(&mut self, now: Instant, token: Token, ask: Ask, deadline: Instant) {
-        match LocalRequest::from_ask(ask, &self.cx.local) {
+        match LocalRequest::from_ask(ask) {
             Some(request) => self.request(now, token, request, deadline),
             None => self.advance(now, Some(token), |replica| {
                 let what = "this request from a local caller".to_owned();

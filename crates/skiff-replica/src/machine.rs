@@ -21,7 +21,6 @@ pub(crate) use batch::{IsOverdue, Progress, Remaining};
 pub(crate) use checkpoint::Stored;
 pub use checkpoint::{Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
-pub(crate) use codec::is_extended;
 pub use command::encode_command;
 pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
@@ -29,7 +28,6 @@ pub use erased::ErasedApplier;
 pub use results::{MachineResults, MigrationOutcome, ResultsKey};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
-pub(crate) use snapshots::SERDE_CODEC;
 pub use snapshots::{CommitReader, DeferredDigest, SnapshotWriter, Snapshots};
 pub use stateless::Stateless;
 

@@ -417,7 +417,7 @@ impl Peers {
         }
     }
 
-    /// A member's feature level: from its hello, or else from the membership. Zero if unknown.
+    /// A member's own feature level if it is connected, and else the recorded one. Zero if unknown.
     pub(crate) fn feature_level(&self, id: NodeId, node: &Node, local: &Local) -> u32 {
         if id == local.id() {
             return local.settings.feature_level;

@@ -247,9 +247,9 @@ impl Dialler<'_> {
     /// Runs the handshake of a client. Returns one socket if the listener confirms the `single`
     /// flag, and otherwise three in the order of their lanes.
     ///
-    /// The other two sockets are opened only if the first gets no welcome in time. An older release
-    /// ignores the flag and waits for all three lanes. Behind a load balancer, the further sockets
-    /// may also bypass a paused node.
+    /// The other two sockets are opened only if the first gets no welcome in time. Behind a load
+    /// balancer, they may bypass a paused node. A node that is too old for the flag waits for them,
+    /// and can be refused with a reason only once it has answered.
     async fn greet_single(
         &self,
         control: Socket,

@@ -188,7 +188,7 @@ fn print(hosts: &[HostStatus]) {
         report("stopped", |it| !it.running && !is_removed(it));
         report("removed", |it| is_removed(it));
         report("disk full", |it| it.disk_full);
-        if host.drained == Some(true) {
+        if host.drained {
             output::line(format_args!("{} is marked as drained", escaped(&host.id)));
         }
         if host.disk_nearly_full {

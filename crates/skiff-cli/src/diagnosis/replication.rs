@@ -132,7 +132,7 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
         Some(ms) => ms > limit,
         None => entries > LAG_ENTRIES || peer.transfer.is_some(),
     };
-    // The leader's own verdict covers neither learners nor earlier releases.
+    // The leader's own verdict does not cover learners.
     let is_lagging = peer.lagging || (is_behind && is_late);
     if !is_lagging || cluster.survey.catching_up.contains(member.name) {
         return None;

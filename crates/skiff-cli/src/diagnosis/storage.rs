@@ -39,10 +39,9 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Whether a node that refuses writes does so for a lack of space. An earlier release always
-/// reports that.
+/// Whether a node refuses writes for a lack of space.
 fn lacks_space(status: &Status) -> bool {
-    status.writes_refused_cause.as_ref().is_none_or(|cause| cause == "no-space")
+    status.writes_refused_cause.as_deref() == Some("no-space")
 }
 
 fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Finding> {

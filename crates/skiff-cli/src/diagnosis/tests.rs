@@ -340,6 +340,7 @@ fn a_leader_that_cannot_commit_is_critical_and_its_lagging_voters_are_named() {
     // Clients must still reach a full cluster, to free space.
     let when_full = codes(|all| {
         all[0]["writes_refused"] = json!("no space");
+        all[0]["writes_refused_cause"] = json!("no-space");
         stalled(all);
     });
     assert!(!when_full.contains(&"cannot-commit"), "{when_full:?}");

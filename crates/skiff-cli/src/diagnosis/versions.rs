@@ -7,13 +7,13 @@ use skiff::Status;
 use super::{Finding, cluster::Cluster, remedy::Command};
 use crate::output::text::names;
 
-/// Ordered from old to new. A node that reports no version is older than any that does.
+/// Ordered from old to new.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Version<'a> {
     numbers: Vec<u64>,
     feature_level: Option<u32>,
     machine: Option<u32>,
-    text: Option<&'a str>,
+    text: &'a str,
 }
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
@@ -46,8 +46,8 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
 
 impl<'a> Version<'a> {
     fn of(status: &'a Status) -> Self {
-        let text = status.version.as_deref();
-        let numbers = text.unwrap_or_default().split(['.', '-', '+']).map_while(|n| n.parse().ok());
+        let text = status.version.as_deref().unwrap_or_default();
+        let numbers = text.split(['.', '-', '+']).map_while(|n| n.parse().ok());
         let own = status.members.iter().find(|member| member.node == status.node);
         Self {
             numbers: numbers.collect(),
@@ -58,7 +58,7 @@ impl<'a> Version<'a> {
     }
 
     fn describe(&self) -> String {
-        let Some(text) = self.text else { return "an older release".to_owned() };
+        let text = self.text;
         let level = self.feature_level.unwrap_or(0);
         let machine = self.machine.unwrap_or(0);
         format!("{text} (feature level {level}, state machine {machine})")

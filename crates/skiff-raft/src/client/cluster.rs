@@ -269,9 +269,9 @@ impl Cluster {
                 if !is_up {
                     // An unusable link fails at once. Without this, the retries would spin.
                     tokio::time::sleep_until(pause).await;
-                    // The next member may be able to forward the request, which one of an earlier
-                    // release cannot. Rotating also dials `address` again, in case it is a load
-                    // balancer. Keep the link if another request has reached the leader through it.
+                    // The next member may be able to forward the request. Rotating also dials
+                    // `address` again, in case it is a load balancer. Keep the link if another
+                    // request has reached the leader through it.
                     if self.connected_at(&leader.address) != address {
                         self.rotate(address);
                     }

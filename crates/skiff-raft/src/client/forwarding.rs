@@ -8,7 +8,8 @@
 //! then would end with an unknown outcome, although waiting for the election is safe. So the client
 //! first has the follower fetch the log time, which proves that a leader responds.
 //!
-//! A follower of an earlier release only redirects again. The retry then goes to the next address.
+//! A follower that cannot reach the leader either redirects again. The retry then goes to the next
+//! address.
 
 use skiff_replica::{Leader, Refused, transport::Ask};
 use tokio::time::{Instant, sleep};
@@ -105,7 +106,7 @@ mod tests {
                 Body::Request(request) => {
                     let leader = Leader { name: "a".to_owned(), address: "leader".to_owned() };
                     let result = match request.ask {
-                        Ask::Forward(_) if self.address == "new" => Ok("done".into()),
+                        Ask::Forward(_) if self.address == "able" => Ok("done".into()),
                         _ => Err(Refused::NotLeader { leader: Some(leader) }.into()),
                     };
                     Body::Answer(Box::new(Answer { id: request.id, result }))
@@ -127,7 +128,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_moves_on_to_a_follower_that_can_forward() {
-        for list in ["old,new", "old,older,new", "leader,old,new", "old,new,leader"] {
+        for list in ["cut,able", "cut,other,able", "leader,cut,able", "cut,able,leader"] {
             let addresses = list.split(',').map(str::to_owned).collect();
             let cluster = Cluster::new(Arc::new(Network), "c".to_owned(), addresses).unwrap();
             let deadline = Instant::now() + Duration::from_secs(3);

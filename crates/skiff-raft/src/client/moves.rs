@@ -77,7 +77,7 @@ impl<M> Client<M> {
     /// # Errors
     ///
     /// With the code `ENOTACCEPTING` if the host does not
-    /// [accept replicas](crate::HostBuilder::accept_replicas) or its release is too old, and with
+    /// [accept replicas](crate::HostBuilder::accept_replicas), and with
     /// `ESTART` if the start fails, for example at `max_groups`.
     pub async fn start_replica(&self, group: u64, address: &str) -> Result<(), ChangeError> {
         let start = Ask::StartReplica { group };
@@ -274,7 +274,7 @@ impl<'a> Plan<'a> {
                 Ok(host) => accepting.push(host),
             }
         }
-        let is_drained = |host: &Host| host.status.drained == Some(true);
+        let is_drained = |host: &Host| host.status.drained;
         let avoids_drained = match self.drained_targets {
             DrainedTargets::Avoid => true,
             DrainedTargets::Use => false,
@@ -304,12 +304,11 @@ impl<'a> Plan<'a> {
 /// A host that does not respond keeps its mark. For a target, the moves then fail with that cause.
 /// A source with a hung disk has the new mark in its memory, and must still be drained.
 async fn mark_hosts(client: &Client<()>, source: Option<&Host>, targets: &[Target<'_>]) {
-    // An earlier release would drop the request without an answer.
-    if let Some(source) = source.filter(|host| host.status.drained.is_some()) {
+    if let Some(source) = source {
         _ = client.set_drained(&source.address, true).await;
     }
     for target in targets {
-        if target.host.status.drained == Some(true) && target.exclusion().is_none() {
+        if target.host.status.drained && target.exclusion().is_none() {
             _ = client.set_drained(&target.host.address, false).await;
         }
     }

@@ -63,8 +63,7 @@ pub(super) fn of(host: &Arc<Hosting>) -> HostHandler {
                 };
                 let info = HostInfo {
                     neighbours: host.budgets.neighbours.list(NEIGHBOURS_MAX),
-                    // An earlier release drops `StartReplica` without an answer, so a client sends
-                    // that request only to a host that announces its consent.
+                    // A client sends `StartReplica` only to a host that announces its consent.
                     accepts_replicas: host.own.accepts_replicas,
                 };
                 reply(Body::HostHello(Box::new(hello), Box::new(info)));

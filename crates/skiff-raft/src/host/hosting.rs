@@ -199,7 +199,7 @@ impl Hosting {
             tls: self.mux.transport.tls_status(),
             connection_errors: self.mux.transport.connection_errors(),
             accepts_replicas: self.own.accepts_replicas,
-            drained: Some(is_drained),
+            drained: is_drained,
             disk_nearly_full: self.is_nearly_full(),
         }
     }

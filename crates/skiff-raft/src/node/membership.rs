@@ -63,8 +63,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// # Errors
     ///
-    /// If no member has this name, it is the last voter, the change would lose quorum, or that
-    /// member or the leader runs a release without demotion.
+    /// If no member has this name, it is the last voter, or the change would lose quorum.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
         self.request_change(LocalRequest::Demote(name.into()), self.options().change_timeout).await
     }

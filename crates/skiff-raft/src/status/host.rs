@@ -28,9 +28,7 @@ pub struct HostStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accepts_replicas: bool,
     /// Whether a [drain](crate::Client::drain_host) has begun on it, so that other drains avoid it.
-    /// `None` if its release keeps no such record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub drained: Option<bool>,
+    pub drained: bool,
     /// Whether its volume is full or nearly so. A drain moves no replica to such a host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_nearly_full: bool,

@@ -13,7 +13,6 @@ use skiff_transport::Body;
 use super::Member;
 use crate::{
     context::Context,
-    level::SHARED_CLOCK,
     local::{Local, MILLISECOND},
     types::LinkId,
 };
@@ -102,9 +101,7 @@ impl Member {
         let peer = cx.links().peer(link)?;
         let time = self.log_time(&cx.local);
         let idle = time.0.saturating_sub(self.raft.last_time().0);
-        let is_known =
-            peer.hello.feature_level.min(cx.local.settings.feature_level) >= SHARED_CLOCK;
-        (peer.is_member() && is_known && idle > NEGLIGIBLE)
+        (peer.is_member() && idle > NEGLIGIBLE)
             .then(|| Body::Clock { last: self.raft.last(), time })
     }
 

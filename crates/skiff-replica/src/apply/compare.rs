@@ -13,7 +13,7 @@ use crate::{
     error::Refused,
     event::Event,
     job::Job,
-    level::{DIGESTS, TIMED_DIGESTS},
+    level::DIGESTS,
     machine::Encoded,
     peers::Peer,
     requests::{Stage, validation::raise_feature_level},
@@ -81,11 +81,7 @@ impl Member {
             return;
         }
         let members = &self.raft.membership().nodes;
-        // An older release would compute the digest of every entry that it replays.
-        let is_old = |(id, node): (&NodeId, &Node)| {
-            cx.peers.feature_level(*id, node, &cx.local) < TIMED_DIGESTS
-        };
-        if members.len() < 2 || members.iter().any(is_old) {
+        if members.len() < 2 {
             return;
         }
         let links = members.keys().filter_map(|id| cx.links().path(*id));
@@ -107,7 +103,7 @@ impl Member {
         }
     }
 
-    /// On the leader, appends a digest entry that is due. It is skipped if a member is too old.
+    /// On the leader, appends a digest entry that is due. It is skipped if that is impossible.
     pub(crate) fn append_due_digest(&mut self, cx: &Context) {
         if self.digests.is_due && self.raft.is_leader() && self.append_digest(cx).is_err() {
             self.digests.is_due = false;
@@ -133,18 +129,14 @@ impl Member {
         Ok(self.digests.appended.map(|at| at.index))
     }
 
-    /// Fails unless all members, including disconnected ones, support digests.
+    /// Fails while a member that was last recorded without digests has not returned.
     fn require_digest_support(&self, cx: &Context) -> Result<(), String> {
         let is_old =
             |(id, node): &(&NodeId, &Node)| cx.peers.feature_level(**id, node, &cx.local) < DIGESTS;
-        let Some((id, node)) = self.raft.membership().nodes.iter().find(is_old) else {
+        let Some((_, Node { name, .. })) = self.raft.membership().nodes.iter().find(is_old) else {
             return Ok(());
         };
-        // An older leader drops the feature levels from the membership.
-        let is_unknown = node.feature_level() == 0 && cx.links().path(*id).is_none();
-        let does =
-            if is_unknown { "has an unknown feature level" } else { "runs an older release" };
-        Err(format!("comparing state machines while member `{}` {does}", node.name))
+        Err(format!("comparing state machines while member `{name}` is absent since the upgrade"))
     }
 
     /// Starts a comparison on the leader. Returns `false` if the request must be retried later.

@@ -64,7 +64,7 @@ impl EnvironmentWriter {
         if cx.space().is_full() && !cx.space().fits_in_reserve(0) {
             return;
         }
-        // An older release would stop at the entry, or at its second form.
+        // A member that is absent since an upgrade keeps the level down, and with it the form.
         for level in [REJECTIONS, ENVIRONMENT] {
             if member.raft.membership().level < level {
                 raise_feature_level(level, &mut member.raft, &cx.local);

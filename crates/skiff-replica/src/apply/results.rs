@@ -101,13 +101,11 @@ impl ResultComparison {
         self.own.as_ref()?.migration.as_ref()
     }
 
-    /// Sends this node's results to the members that can read them.
+    /// Sends this node's results to the connected members.
     pub(crate) fn send(&self, members: &Membership, cx: &mut Context) {
         let Some(own) = &self.own else { return };
         for id in members.nodes.keys() {
-            if cx.links().hello_of(*id).is_some_and(|hello| hello.feature_level >= REJECTIONS) {
-                cx.peers.send_to(*id, Body::Results(Box::new(own.to_message())), &mut cx.local);
-            }
+            cx.peers.send_to(*id, Body::Results(Box::new(own.to_message())), &mut cx.local);
         }
     }
 
@@ -207,7 +205,7 @@ impl ResultComparison {
         {
             return;
         }
-        // An older release would stop at the entry.
+        // The level in use must cover the entry, so that an older program refuses the data.
         if member.raft.membership().level < REJECTIONS {
             raise_feature_level(REJECTIONS, &mut member.raft, &cx.local);
         }

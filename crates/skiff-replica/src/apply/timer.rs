@@ -18,7 +18,6 @@ use crate::{
     context::Context,
     error::CommandError,
     event::Event,
-    level::SHARED_CLOCK,
     local::{Local, MILLISECOND},
     requests::validation,
     sessions::Proposal,
@@ -204,11 +203,7 @@ fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 
     let last = member.raft.last_time().0;
     let now = cx.local.now;
     let idle = time.0.saturating_sub(last);
-    let mut nodes = member.raft.membership().nodes.iter();
-    // An older member learns the time only from the log.
-    if idle < NEGLIGIBLE
-        || nodes.any(|(id, node)| cx.peers.feature_level(*id, node, &cx.local) < SHARED_CLOCK)
-    {
+    if idle < NEGLIGIBLE {
         return last.saturating_add(NEGLIGIBLE);
     }
     let tenure = now.since(member.leads_since(now)).saturating_sub(idle);

@@ -13,9 +13,8 @@ use super::Bootstrap;
 use crate::{
     apply::Member,
     context::Context,
-    event::{Event, Refusal},
+    event::Refusal,
     local::Local,
-    machine::{SERDE_CODEC, is_extended},
     peers::Peer,
     snapshot::Snapshots,
     types::{GENESIS, LinkId},
@@ -36,7 +35,6 @@ impl Bootstrap {
             return;
         };
         let node = peer.node;
-        let too_old = peer.lacks_extended_encoding();
         // Sending is rate-limited, because every hello of the new node leads here, and the genesis
         // can be large.
         if !cx.peers.permit_genesis(link, &cx.local) {
@@ -46,16 +44,6 @@ impl Bootstrap {
         if genesis.position != GENESIS {
             let newest = snapshots.newest().clone();
             snapshots.supply(node, newest, Some(members.clone()), Some(member), cx);
-        } else if let Some(reason) = too_old
-            && genesis.codec == SERDE_CODEC
-            && is_extended(&genesis.content)
-        {
-            let reason = format!("the initial state is not sent: {reason}");
-            let address = cx.links().address(link);
-            let refusal = Refusal::Genesis { reason: reason.clone() };
-            if cx.peers.record(&address, &refusal, cx.local.now) {
-                cx.local.emit(Event::Remark(reason));
-            }
         } else if genesis.membership.contains(node) {
             // A founder finds itself in the genesis. A later member needs the current membership
             // too.

@@ -20,7 +20,7 @@ use crate::{
     error::{NotKept, ReplicaError, StartError},
     event::Event,
     job::Job,
-    level::{ENVIRONMENT, REJECTIONS},
+    level::REJECTIONS,
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
@@ -67,22 +67,15 @@ pub(crate) struct Started {
 
 /// The feature level of a new cluster. A later raise would let the first commands precede the first
 /// environment entry, and the record of rejections.
-fn initial_level(founders: &[(NodeId, Node)], local: &Local) -> u32 {
-    let is_supported = |level| founders.iter().all(|(_, node)| node.feature_level() >= level);
+const fn initial_level(local: &Local) -> u32 {
     let policy = &local.policy;
-    if (policy.compares_rejections || policy.writes_environment) && is_supported(REJECTIONS) {
-        REJECTIONS
-    } else if policy.writes_environment && is_supported(ENVIRONMENT) {
-        ENVIRONMENT
-    } else {
-        0
-    }
+    if policy.compares_rejections || policy.writes_environment { REJECTIONS } else { 0 }
 }
 
 impl Joining {
     /// Creates a cluster with these voters.
     pub(crate) fn create(members: Vec<(NodeId, Node)>, local: &mut Local) -> Box<Self> {
-        let level = initial_level(&members, local);
+        let level = initial_level(local);
         let membership = Membership {
             voters: members.iter().map(|(id, _)| *id).collect(),
             nodes: members.into_iter().collect(),

@@ -14,7 +14,7 @@ use super::{At, Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
-pub(crate) const SERDE_CODEC: &str = "msgpack-named";
+const SERDE_CODEC: &str = "msgpack-named";
 /// An encoded state is written in chunks of this size, because the destination may copy each one.
 const CHUNK_BYTES: usize = 64 << 10;
 

@@ -14,7 +14,6 @@ use crate::{
     apply::Member,
     context::Context,
     event::Event,
-    level::DECLINED_REPLACEMENT,
     lineage::Lineage,
     local::{Local, SECOND},
     peers::Links,
@@ -33,21 +32,16 @@ pub(crate) fn policy(local: &Local) -> Admission {
     local.policy.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
 }
 
-/// Adds this node's request for admission to the hello for `link`.
-pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
+/// Adds this node's request for admission to its hello.
+pub(crate) fn request(hello: &mut Hello, is_new: bool, cx: &Context) {
     let local = &cx.local;
     let had_cluster = cx.local.identity.instance.is_some();
     if is_new && (had_cluster || cx.links().listed().any(|dial| !dial.is_own)) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
-    // A node declines to replace a member by naming itself as its former self. An older release
-    // would misread that, so the node asks for nothing until it knows the peer's feature level.
+    // A node declines to replace a member by naming itself as its former self.
     if local.policy.forbid_replacement && !had_cluster {
-        match cx.links().peer(link).map(|peer| peer.hello.feature_level) {
-            Some(DECLINED_REPLACEMENT..) => hello.former = local.id(),
-            Some(_) => {}
-            None => hello.joins = Joins::Not,
-        }
+        hello.former = local.id();
     }
 }
 

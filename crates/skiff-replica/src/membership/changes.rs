@@ -8,7 +8,6 @@
 //!
 //! A *hello* is the handshake message in which a node states its name, its address and whether it
 //! belongs to a cluster. A *newcomer* is a connected node whose hello says that it belongs to none.
-//! A node's *feature level* is the set of protocol features that its release supports.
 
 use std::{fmt, sync::Arc};
 
@@ -21,9 +20,8 @@ use crate::{
     context::Context,
     error::{ChangeRejection, Outcome, Refused},
     event::Refusal,
-    level::APPLICATION_API,
     peers::{Links, Peer},
-    requests::{ChangeRequest, Operation, Stage, validation::lacks_application_api},
+    requests::{ChangeRequest, Operation, Stage},
     types::LinkId,
     view::{View, member_at, member_named},
 };
@@ -47,7 +45,7 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
         // A wait that has begun continues. Otherwise a voter's shutdown would start the change at
         // the worst moment: while the core still counts on that voter for the new quorum.
         if retires_leader(&change, raft)
-            && (cx.drain.is_active() || can_retire(&change, raft, cx))
+            && (cx.drain.is_active() || can_retire(raft, cx))
             && cx.awaits_leader_tasks(Some(token))
         {
             return cx.defer(token, Operation::Change(change));
@@ -56,11 +54,6 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
             ChangeRequest::Member(change) => start(token, change, raft, cx),
             ChangeRequest::Demote { name } => demote(token, name, raft, cx),
         };
-    }
-    if let (ChangeRequest::Demote { .. }, Some(leader)) = (&change, raft.leader())
-        && let Some(message) = lacks_application_api(leader, "demote a voter", cx.links())
-    {
-        return cx.refuse(token, Refused::Change { why: ChangeRejection::TooOld, message });
     }
     if !cx.requests.has_hops_left(token, &cx.local) {
         return cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
@@ -87,7 +80,7 @@ fn retires_leader(change: &ChangeRequest, raft: &Raft) -> bool {
 
 /// Whether this leader's removal or demotion is likely to begin. One that is bound to be refused
 /// must not end the leader tasks. The core still makes the decision.
-fn can_retire(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
+fn can_retire(raft: &Raft, cx: &Context) -> bool {
     let members = raft.membership();
     let remaining = members.voters.len() - 1;
     let reachable = raft.possible_successors().filter(|(id, _)| successor::stays(*id, cx));
@@ -99,15 +92,7 @@ fn can_retire(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
         Stage::Changing(_) => true,
         _ => false,
     });
-    let is_too_old = matches!(change, ChangeRequest::Demote { .. })
-        && is_too_old_to_demote(raft.id(), members, cx);
-    has_quorum && rivals.is_empty() && !is_too_old
-}
-
-/// An older release that is elected during its demotion would keep leading as a learner.
-fn is_too_old_to_demote(id: NodeId, members: &Membership, cx: &Context) -> bool {
-    let is_old = |node| cx.peers.feature_level(id, node, &cx.local) < APPLICATION_API;
-    members.is_voter(id) && members.nodes.get(&id).is_some_and(is_old)
+    has_quorum && rivals.is_empty()
 }
 
 /// Whether an open request removes or demotes this leader.
@@ -228,17 +213,7 @@ pub(crate) fn absence_checked(
 }
 
 fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
-    let members = raft.membership();
-    let found = match find(&name, members) {
-        Ok(id) if is_too_old_to_demote(id, members, cx) => Err((
-            ChangeRejection::TooOld,
-            format!(
-                "`{name}` is not known to run a release that can be demoted: upgrade and start it"
-            ),
-        )),
-        found => found,
-    };
-    match found {
+    match find(&name, raft.membership()) {
         Ok(id) => {
             cx.requests.advance(token, Stage::Changing(ChangeRequest::Demote { name }));
             raft.demote(cx.local.now, token, id);

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use skiff_core::{Change, Index, Membership, NodeId, Raft};
 use skiff_transport::Fitness;
 
-use crate::{context::Context, level::FEED_HOLDS, status::Waiting, view::View};
+use crate::{context::Context, status::Waiting, view::View};
 
 /// Tells the core which learners may replace a voter. Every role does, since any voter may lead
 /// next.
@@ -42,9 +42,8 @@ fn has_applied(learner: NodeId, raft: &Raft, cx: &Context) -> bool {
     if let Some(feed) = profile.feed {
         return feed.complete_at >= *index;
     }
-    // The profile has arrived once the fitness is known. The oldest releases report neither.
-    let is_old = cx.links().hello_of(learner).is_some_and(|it| it.feature_level < FEED_HOLDS);
-    is_old || profile.fitness != Fitness::Unknown
+    // The profile has arrived once the fitness is known.
+    profile.fitness != Fitness::Unknown
 }
 
 /// Whether this node is a learner, and has reached the index that a leader may be waiting for by

@@ -108,7 +108,7 @@ impl Search {
         }
         let gap = now.since(self.began_at).clamp(heartbeat.div_ceil(POLL_DIVISOR), heartbeat);
         self.poll_at = now.after(gap);
-        for voter in candidates.iter().filter(|one| one.reports) {
+        for voter in candidates {
             let request = Body::Progress { applied: member.applied(), is_reply: false };
             cx.peers.send_to(voter.id, request, &mut cx.local);
         }
@@ -123,9 +123,7 @@ impl Search {
         let period = &mut self.period;
         for one in &mut *candidates {
             one.applied = period.applied.get(&one.id).copied();
-            // An older release reports no applied index, so its match index stands in for that.
-            let reached = if one.reports { one.applied } else { Some(one.log.matched) };
-            one.is_current = reached >= Some(period.target);
+            one.is_current = one.applied >= Some(period.target);
         }
         let wait = local.settings.core.heartbeat_interval.saturating_mul(WAIT_HEARTBEATS);
         let wait = wait.min(local.timeouts.election / 2).max(period.report_time);

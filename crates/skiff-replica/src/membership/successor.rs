@@ -10,9 +10,6 @@ use skiff_transport::Fitness;
 
 use crate::context::Context;
 
-/// The first feature level that reports its applied index.
-const PROGRESS_LEVEL: u32 = 3;
-
 /// Why a leader seeks a successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
@@ -44,8 +41,6 @@ pub(super) enum Reason {
 pub(super) struct Candidate {
     pub(super) id: NodeId,
     pub(super) log: PeerStatus,
-    /// Whether its release can report an applied index.
-    pub(super) reports: bool,
     /// The applied index that it has recently reported.
     pub(super) applied: Option<Index>,
     /// It has applied the entries that were committed when the leader asked.
@@ -78,7 +73,7 @@ impl Candidate {
             Reason::Shutdown | Reason::Retirement => true,
             _ if !self.is_able() => false,
             Reason::Request => true,
-            Reason::Disk => self.applied.is_some() || self.is_current,
+            Reason::Disk => self.applied.is_some(),
             Reason::Stuck { on } => self.applied >= Some(on),
             Reason::Unavailable => self.is_current && !self.must_wait(),
             Reason::LastResort => self.is_current && !self.is_last_resort && !self.must_wait(),
@@ -107,7 +102,7 @@ impl Candidate {
 
     /// The candidate after the best report that it may still send.
     fn at_best(mut self) -> Self {
-        if self.reports && self.applied.is_none() && self.is_able() {
+        if self.applied.is_none() && self.is_able() {
             self.fitness = Fitness::Fit;
             self.priority = u32::MAX;
         }
@@ -131,16 +126,10 @@ pub(super) fn candidates(raft: &Raft, cx: &Context) -> Vec<Candidate> {
     let describe = |(id, log)| {
         let hello = cx.links().hello_of(id)?;
         let profile = cx.links().profile(cx.links().path(id)?);
-        // An older release reports no fitness, but withdraws its priority while it is unfit.
-        let fitness = match profile.fitness {
-            _ if hello.full => Fitness::Unable,
-            Fitness::Unknown if profile.priority > 0 => Fitness::Fit,
-            fitness => fitness,
-        };
+        let fitness = if hello.full { Fitness::Unable } else { profile.fitness };
         Some(Candidate {
             id,
             log,
-            reports: hello.feature_level >= PROGRESS_LEVEL,
             applied: None,
             is_current: false,
             failed_at: None,

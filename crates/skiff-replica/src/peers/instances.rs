@@ -173,7 +173,8 @@ impl Peers {
             return Ok(());
         }
         let peer = self.links.claimed(link);
-        // An older release shows the first membership, which may lack the sender.
+        // The sender's instance is compared before its release, which may be an old one that shows
+        // its first membership. That may lack the sender.
         let is_unlisted = peer.is_some_and(|peer| !shown.membership.contains(peer.node));
         let peer = format!("`{}`", peer.map_or("", |peer| &peer.hello.name).escape_debug());
         let size = members.nodes.len();

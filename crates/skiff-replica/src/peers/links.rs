@@ -6,7 +6,7 @@ use skiff_core::{Index, Instant, NodeId, Term};
 use skiff_storage::InstanceId;
 use skiff_transport::{Hello, Profile, Standing};
 
-use crate::{level::EXTENDED_ENCODING, types::LinkId};
+use crate::types::LinkId;
 
 /// A connection.
 #[derive(Debug, Default)]
@@ -59,17 +59,6 @@ impl Peer {
 
     pub(crate) fn instance(&self) -> Option<InstanceId> {
         self.hello.instance.map(InstanceId)
-    }
-
-    /// The reason not to send this peer a state in an extended encoding, if it is too old for one.
-    pub(crate) fn lacks_extended_encoding(&self) -> Option<String> {
-        let Hello { name, feature_level, .. } = &self.hello;
-        (*feature_level < EXTENDED_ENCODING).then(|| {
-            format!(
-                "the state's encoding requires feature level {EXTENDED_ENCODING}, but `{name}` has \
-                 level {feature_level}: upgrade `{name}`"
-            )
-        })
     }
 }
 

@@ -29,7 +29,7 @@ use skiff_core::{Index, Instant, Raft};
 use skiff_transport::{Fitness, Hello, Profile};
 
 use super::links::Links;
-use crate::{level::RARE_HELLOS, local::Local, types::LinkId};
+use crate::{local::Local, types::LinkId};
 
 /// An unchanged hello is sent again after this many hello intervals: 30 s on a host.
 const REFRESH_INTERVALS: u64 = 15;
@@ -115,7 +115,6 @@ pub(crate) fn needs_no_repetition(link: LinkId, raft: &Raft, links: &Links) -> b
     // A peer sends its profile only after it has accepted this node's hello, so the fitness also
     // proves that the handshake is complete.
     links.profile(link).fitness == Fitness::Fit
-        && peer.hello.feature_level >= RARE_HELLOS
         && peer.is_member()
         && !peer.hello.leaving
         && members.contains(peer.node)

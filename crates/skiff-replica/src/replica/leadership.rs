@@ -5,7 +5,6 @@ use skiff_transport::{Body, Fitness, Profile};
 
 use super::{Replica, phase::Phase};
 use crate::{
-    level::APPLICATION_API,
     membership::{fitness, shutdown::Shutdown},
     types::LinkId,
 };
@@ -60,7 +59,7 @@ impl Replica {
     /// Answers a leader that seeks a successor.
     pub(super) fn report_progress(&mut self, link: LinkId) {
         self.send_profile(link);
-        // A leader of an older release takes any reply for an offer to lead.
+        // The profile is the whole answer of a node that cannot lead.
         if self.profile().fitness > Fitness::Unable
             && let Some(member) = self.phase.member()
         {
@@ -68,10 +67,9 @@ impl Replica {
         }
     }
 
-    /// Sends the profile, if the peer is a node that can read it.
+    /// Sends the profile, unless the peer is a client.
     pub(super) fn send_profile(&mut self, link: LinkId) {
-        let peer = self.cx.links().peer(link).filter(|peer| !peer.is_client());
-        if peer.is_some_and(|peer| peer.hello.feature_level >= APPLICATION_API) {
+        if self.cx.links().peer(link).is_some_and(|peer| !peer.is_client()) {
             self.cx.peers.repeat_announcement();
             self.cx.send(link, Body::Profile(self.profile()));
         }

@@ -283,9 +283,8 @@ pub(super) fn hello(
         // Members that changed their addresses at once find each other through these hints.
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }
-    // Only a node in `Phase::New` may ask to join, as a voter or as a learner. A node that declines
-    // to replace a member says so only if the peer on `link` is recent enough to understand it.
-    admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
+    // Only a node in `Phase::New` may ask to join, as a voter or as a learner.
+    admission::request(&mut hello, matches!(phase, Phase::New), cx);
     hello
 }
 

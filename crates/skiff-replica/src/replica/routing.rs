@@ -372,17 +372,10 @@ impl Replica {
         let cx = &self.cx;
         if !raft.is_leader() {
             // A follower that will not forward the command defers or redirects it unchecked.
-            let leader = raft
-                .leader()
-                .filter(|_| cx.requests.may_forward_proposal(token, proposal, &cx.local))?;
-            if cx.requests.is_indexed(token)
-                && let Some(reason) = validation::lacks_application_api(
-                    leader,
-                    "return a command's index",
-                    cx.links(),
-                )
-            {
-                return Some(Refused::UpgradeRequired { reason });
+            let will_forward = raft.leader().is_some()
+                && cx.requests.may_forward_proposal(token, proposal, &cx.local);
+            if !will_forward {
+                return None;
             }
         } else if !raft.holds_proposals()
             && let Some(full) =

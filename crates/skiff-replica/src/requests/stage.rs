@@ -8,7 +8,6 @@ use skiff_transport::{Ask, Consistency, MemberChange};
 use crate::{
     error::EntryPosition,
     input::{Call, LocalRequest},
-    level::DIGESTS,
     local::Local,
     sessions::{HoldChange, Proposal},
     types::LinkId,
@@ -78,7 +77,7 @@ impl Operation {
         Some(match ask {
             Ask::Query { query, consistency } => Self::Query { query, consistency },
             Ask::Status => Self::Status,
-            ask => Self::from_request(LocalRequest::from_ask(ask, local)?, local),
+            ask => Self::from_request(LocalRequest::from_ask(ask)?, local),
         })
     }
 
@@ -110,7 +109,7 @@ impl Operation {
 impl LocalRequest {
     /// `None` if this node does not support the request, or serves it only for remote callers.
     #[inline]
-    pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
+    pub(crate) fn from_ask(ask: Ask) -> Option<Self> {
         Some(Self::Call(match ask {
             Ask::IndexedCommand(command) => return Some(Self::IndexedCommand(command)),
             Ask::Demote { name } => return Some(Self::Demote(name)),
@@ -122,7 +121,7 @@ impl LocalRequest {
                 Call::Fate(EntryPosition::new(InstanceId(instance), position))
             }
             Ask::Snapshot => Call::Snapshot,
-            Ask::Compare if local.settings.feature_level >= DIGESTS => Call::Compare,
+            Ask::Compare => Call::Compare,
             Ask::Time => Call::Time,
             Ask::Backup { position, offset, bytes_max } => {
                 Call::Backup { position, offset, bytes_max }

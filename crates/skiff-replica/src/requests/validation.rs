@@ -8,7 +8,7 @@ use skiff_transport::Fitness;
 use crate::{
     error::{Outcome, Refused},
     input::LocalCommand,
-    level::{APPLICATION_API, EXTENDED_ENCODING, FEED_HOLDS, STORE_CAUSES},
+    level::{EXTENDED_ENCODING, FEED_HOLDS},
     local::Local,
     log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
@@ -62,17 +62,8 @@ pub(crate) fn check_run(
     (size > 0).then_some(size)
 }
 
-/// The reason why a connected member cannot do `action`, if its release is too old for that.
-pub(crate) fn lacks_application_api(node: NodeId, action: &str, links: &Links) -> Option<String> {
-    let hello = links.hello_of(node).filter(|hello| hello.feature_level < APPLICATION_API)?;
-    Some(format!(
-        "member `{}` runs a release of Skiff that cannot {action}: upgrade it",
-        hello.name
-    ))
-}
-
 /// Refuses a command that a member is too old to decode or apply. A follower checks before it
-/// forwards, because an older leader cannot tell what the command requires.
+/// forwards, because a leader with an older state machine cannot tell what the command requires.
 pub(crate) fn check_versions(
     proposal: &Proposal,
     members: &Membership,
@@ -138,6 +129,8 @@ fn upgrade_reason(required: u32, name: &str, version: u32) -> String {
     )
 }
 
+/// Names a member whose recorded feature level keeps the cluster from raising its own. Such a member
+/// has been absent since the upgrade.
 fn old_release(
     proposal: &Proposal,
     members: &Membership,
@@ -149,7 +142,7 @@ fn old_release(
     let is_old = |(id, node): &(&NodeId, &Node)| peers.feature_level(**id, node, local) < level;
     let (_, Node { name, .. }) = members.nodes.iter().find(is_old)?;
     Some(format!(
-        "member `{name}` runs a release of Skiff that cannot {action}: upgrade and start that \
+        "member `{name}` last ran a release of Skiff that cannot {action}: upgrade and start that \
          member, or remove it"
     ))
 }
@@ -164,7 +157,7 @@ fn missing_level(proposal: &Proposal, members: &Membership, local: &Local) -> Op
 }
 
 /// On the leader, raises the cluster's feature level ahead of the first entry that needs it, so
-/// that no older node can join and receive it. Returns whether the proposal must wait for that.
+/// that an older program refuses the data. Returns whether the proposal must wait for that.
 pub(crate) fn awaits_feature_level(proposal: &Proposal, raft: &mut Raft, local: &Local) -> bool {
     let may_raise = raft.is_leader() && !local.settings.core.options.fixed_membership;
     let missing = may_raise.then(|| missing_level(proposal, raft.membership(), local));
@@ -245,8 +238,7 @@ pub(crate) fn full_quorum(raft: &Raft, links: &Links, local: &Local) -> Option<W
     }
     // The cause is in the profile, which follows the first hello of a connection.
     let profile = links.profile(link);
-    let is_pending =
-        profile.fitness == Fitness::Unknown && full.hello.feature_level >= STORE_CAUSES;
+    let is_pending = profile.fitness == Fitness::Unknown;
     let (cause, state) = if profile.store_blocked || is_pending {
         (RefusalCause::OtherMember, "cannot write to its log")
     } else {

@@ -11,7 +11,7 @@
 //! also *supply* a snapshot to a node that follows no leader, because it is joining or repairing
 //! its log.
 
-use std::{collections::BTreeMap, mem};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skiff_core::{Instant, Membership, NodeId, Position};
@@ -23,9 +23,7 @@ use crate::{
     event::Event,
     job::Job,
     local::{Local, SECOND},
-    machine::{SERDE_CODEC, is_extended},
     status::TransferStatus,
-    types::GENESIS,
 };
 
 #[derive(Debug, Default)]
@@ -67,9 +65,6 @@ struct Transfer {
     next: u64,
     /// A read of the file is in flight. There is at most one per transfer.
     is_reading: bool,
-    /// The read in flight is for `encoding`, and is not sent.
-    is_inspecting: bool,
-    encoding: Encoding,
     /// When the transfer last made progress. It times out counting from then.
     progress_at: Instant,
     /// When to send the offer again. Progress postpones it.
@@ -79,54 +74,25 @@ struct Transfer {
     is_throttled: bool,
 }
 
-/// What is known of the form of a snapshot's state. The serde codec writes an *extended* form for
-/// values that its plain form cannot restore, and older releases cannot decode it. The form is read
-/// only for such a receiver, before any chunk is sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Encoding {
-    /// The content starts with the length of the sessions, which precede the state.
-    #[default]
-    Unknown,
-    /// The first byte of the state is at this offset.
-    At(u64),
-    Plain,
-    Extended,
-}
-
-impl Encoding {
-    const LENGTH_BYTES: usize = size_of::<u64>();
-
-    fn of(info: &SnapshotInfo) -> Self {
-        if info.meta.codec != SERDE_CODEC {
-            Self::Plain
-        } else if info.meta.position.index > GENESIS.index {
-            Self::Unknown
-        } else {
-            // The cluster's initial snapshot has no sessions before its state.
-            Self::At(0)
-        }
-    }
-
-    /// Advances the inspection with the bytes that were read for this step. A truncated or corrupt
-    /// length gives an offset at which the next read fails.
-    fn after(self, bytes: &[u8]) -> Self {
-        match self {
-            Self::Unknown => {
-                let length = bytes.first_chunk().copied().map_or(u64::MAX, u64::from_le_bytes);
-                Self::At(length.saturating_add(Self::LENGTH_BYTES as u64))
-            }
-            _ if is_extended(bytes) => Self::Extended,
-            _ => Self::Plain,
-        }
-    }
-}
-
 impl Transfer {
-    fn read(&mut self, offset: u64, bytes_max: usize, local: &mut Local) {
-        self.is_reading = true;
-        let transfer = self.id;
-        let position = self.info.meta.position;
-        local.push(Job::ReadPiece { transfer, position, offset, bytes_max });
+    /// Reads the next chunk if the window and the rate limit allow it.
+    fn read_next(&mut self, local: &mut Local) {
+        self.is_throttled = false;
+        // Nothing is read until an offer is answered.
+        let Some(acked) = self.acked else { return };
+        let settings = &local.settings.snapshots;
+        let is_full = self.next.saturating_sub(acked) >= settings.window_bytes;
+        let may_read = !is_full && !self.is_reading && self.next < self.info.size;
+        self.is_throttled = may_read && local.now < self.chunk_at;
+        if may_read && !self.is_throttled {
+            self.is_reading = true;
+            local.push(Job::ReadPiece {
+                transfer: self.id,
+                position: self.info.meta.position,
+                offset: self.next,
+                bytes_max: settings.piece_bytes,
+            });
+        }
     }
 }
 
@@ -155,9 +121,8 @@ impl Sender {
     /// Starts a transfer, whose offer goes out with the next tick.
     pub(super) fn start(&mut self, id: u64, to: NodeId, info: SnapshotInfo, local: &mut Local) {
         local.emit(Event::SnapshotSending { node: to, position: info.meta.position });
-        let encoding = Encoding::of(&info);
         let now = local.now;
-        let transfer = Transfer { id, info, encoding, ..Transfer::default() };
+        let transfer = Transfer { id, info, ..Transfer::default() };
         let transfer = Transfer { progress_at: now, offer_at: now, chunk_at: now, ..transfer };
         self.transfers.insert(to, transfer);
     }
@@ -237,40 +202,7 @@ impl Sender {
                 cx.peers.send_to(node, Body::Piece(Box::new(check)), &mut cx.local);
             }
         }
-        self.read_next(node, cx)
-    }
-
-    /// Reads the next chunk if the window and the rate limit allow it. For a receiver that cannot
-    /// decode extended forms, it first reads the state's encoding.
-    fn read_next(&mut self, node: NodeId, cx: &mut Context) -> Option<Ended> {
-        let transfer = self.transfers.get_mut(&node)?;
-        transfer.is_throttled = false;
-        let receiver = cx.links().path(node).and_then(|link| cx.links().peer(link));
-        if transfer.encoding != Encoding::Plain
-            && let Some(reason) = receiver.and_then(|peer| peer.lacks_extended_encoding())
-        {
-            let offset = match transfer.encoding {
-                Encoding::Unknown => 0,
-                Encoding::At(offset) => offset,
-                Encoding::Plain | Encoding::Extended => {
-                    return self.abort(node, reason, &mut cx.local);
-                }
-            };
-            if !transfer.is_reading {
-                transfer.is_inspecting = true;
-                transfer.read(offset, Encoding::LENGTH_BYTES, &mut cx.local);
-            }
-            return None;
-        }
-        let settings = &cx.local.settings.snapshots;
-        // Nothing is read until an offer is answered.
-        let in_flight = transfer.next.saturating_sub(transfer.acked?);
-        let is_full = in_flight >= settings.window_bytes;
-        let may_read = !is_full && !transfer.is_reading && transfer.next < transfer.info.size;
-        transfer.is_throttled = may_read && cx.local.now < transfer.chunk_at;
-        if may_read && !transfer.is_throttled {
-            transfer.read(transfer.next, settings.piece_bytes, &mut cx.local);
-        }
+        transfer.read_next(&mut cx.local);
         None
     }
 
@@ -295,10 +227,8 @@ impl Sender {
                 return Some(Ended { is_unreadable: true, ..ended });
             }
         };
-        if mem::take(&mut transfer.is_inspecting) {
-            transfer.encoding = transfer.encoding.after(&bytes);
         // The receiver may have asked for another offset during the read.
-        } else if transfer.next == offset && transfer.acked.is_some() {
+        if transfer.next == offset && transfer.acked.is_some() {
             let length = bytes.len() as u64;
             transfer.next += length;
             if let Some(rate) = cx.local.settings.snapshots.rate {
@@ -310,7 +240,8 @@ impl Sender {
             let chunk = SnapshotPiece { transfer: id, offset, bytes };
             cx.peers.send_to(node, Body::Piece(Box::new(chunk)), &mut cx.local);
         }
-        self.read_next(node, cx)
+        transfer.read_next(&mut cx.local);
+        None
     }
 
     /// Handles the receiver's answer to an offer or a chunk. Returns the result of the transfer if
@@ -346,7 +277,8 @@ impl Sender {
                     transfer.progress_at = now;
                     transfer.offer_at = now.after(cx.local.timeouts.snapshot_offer);
                 }
-                self.read_next(node, cx)
+                transfer.read_next(&mut cx.local);
+                None
             }
             Progress::Done => {
                 self.transfers.remove(&node);

@@ -68,11 +68,7 @@ impl ReadMode {
                  `skiff serve --lease-reads 10%`, or omit --lease"
                     .to_owned()
             }
-            (ReadError::Unsupported { .. }, Some(_)) => format!(
-                "the node at {first} runs a release without bounded-staleness reads; upgrade it, \
-                 or omit --max-stale"
-            ),
-            (ReadError::Unsupported { .. }, None) => {
+            (ReadError::Unsupported { .. }, _) => {
                 format!(
                     "{error}; if the cluster serves the etcd API, use an etcd client, such as etcdctl"
                 )

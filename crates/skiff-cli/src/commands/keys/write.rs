@@ -69,8 +69,8 @@ async fn unserved(nodes: &Nodes, client: &Client<Kv>) -> Failure {
     let survey = survey_within(&client.clone().with_timeout(limit), &nodes.nodes, limit).await;
     if let Some(cause) = unreachable_leader(&survey) {
         return Failure::failed(format!(
-            "no member completed the write within {timeout:?}; nothing was written. {}. Members \
-             of earlier releases cannot forward a write. Check `skiff doctor {flags}`{causes}",
+            "no member completed the write within {timeout:?}; nothing was written. {}. Check \
+             `skiff doctor {flags}`{causes}",
             escaped(&cause)
         ));
     }

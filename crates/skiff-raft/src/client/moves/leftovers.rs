@@ -28,8 +28,7 @@ async fn replicas(survey: &Survey, host: &Host) -> Vec<GroupStatus> {
 /// Deletes the host's empty replicas that their group's leader does not list. This is a best effort:
 /// a replica that remains harms no group, and the next call tries again.
 pub(super) async fn discard_empty_replicas(survey: &Survey, host: &Host) {
-    // An earlier release would drop the request without an answer.
-    if host.status.drained.is_none() || !host.status.accepts_replicas {
+    if !host.status.accepts_replicas {
         return;
     }
     let mut groups = Vec::new();

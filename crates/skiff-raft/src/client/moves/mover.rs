@@ -262,16 +262,6 @@ impl<'a> Mover<'a> {
         view: &View,
         choice: &mut Choice<'s>,
     ) -> Result<&'s Target<'s>, Setback> {
-        // A leader of an earlier release does not report which member a joining one replaces. That
-        // leader may be moving this very replica, which a second target would undo.
-        let is_unclear = |it: &MemberStatus| {
-            it.role() == MemberRole::Joining
-                && it.replaces.is_none()
-                && self.targets.iter().any(|target| target.runs(it))
-        };
-        if choice.target.is_none() && view.members.iter().any(is_unclear) {
-            return Err(Setback::Transient(UNFINISHED));
-        }
         if let Some(successor) = view.members.iter().find(|it| self.is_successor(it)) {
             choice.successor = Some(successor.node.clone());
         }
@@ -280,7 +270,7 @@ impl<'a> Mover<'a> {
         let is_eligible = |target: &&Target<'_>| {
             // Using another member as the replacement would leave the group a replica short.
             let is_other_member = |it: &MemberStatus| {
-                // Neither an earlier release nor a later leader reports every successor as such.
+                // A later leader does not report every successor as such.
                 let may_succeed = it.replaces.is_none()
                     && match it.role() {
                         MemberRole::Joining => is_chosen(target),

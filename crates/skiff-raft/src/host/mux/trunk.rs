@@ -195,15 +195,6 @@ impl Trunk {
             }) if self.own_hello.get().is_some() => {
                 *lock(&self.host_hello) = Some(HostReply { hello, info });
             }
-            // A host of an earlier release. Unlike a standalone node, it has no node ID.
-            Signal::Received(Envelope {
-                group: NO_CHANNEL,
-                from: NodeId(0),
-                body: Body::Hello(hello),
-                ..
-            }) if self.own_hello.get().is_some() => {
-                *lock(&self.host_hello) = Some(HostReply { hello, info: Box::default() });
-            }
             Signal::Received(Envelope { group: NO_CHANNEL, body, .. }) => {
                 self.receive_outside_channels(body);
             }

@@ -1,5 +1,5 @@
-//! Turns a promotion by name into `AddVoter` with the learner's address, which a leader of any
-//! release serves. Shared by [`Node`](crate::Node) and [`Client`](crate::Client).
+//! Turns a promotion by name into `AddVoter` with the learner's address. Shared by
+//! [`Node`](crate::Node) and [`Client`](crate::Client).
 //!
 //! The protocol has no message for a promotion. `AddVoter` names only an address: the leader
 //! promotes the member there, but if a new node answers instead, it tries to add that node. So the

@@ -171,7 +171,7 @@ async fn a_drained_host_takes_replicas_only_as_the_named_target() {
     await_empty(&servers[0]).await;
     servers[0].host.stop().await.unwrap();
     servers[0] = serve(&site, 0).await;
-    assert_eq!(servers[0].host.status().drained, Some(true));
+    assert!(servers[0].host.status().drained);
 
     let client = connect(&site.addresses);
     let report = client.drain_host("b", &site.addresses, |_| ()).await.unwrap();
@@ -182,7 +182,7 @@ async fn a_drained_host_takes_replicas_only_as_the_named_target() {
     assert_eq!(servers[0].host.groups(), [1, 2, 3, 4]);
     client.start_replica(9, &site.addresses[1]).await.unwrap();
     let marks: Vec<_> = servers.iter().map(|it| it.host.status().drained).collect();
-    assert_eq!(marks, [false, false, true, false].map(Some));
+    assert_eq!(marks, [false, false, true, false]);
 }
 
 #[tokio::test]
