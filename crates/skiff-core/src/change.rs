@@ -35,6 +35,12 @@ pub enum Change {
         /// The member.
         id: NodeId,
     },
+    /// Turns a voter into a learner, or cancels a learner's pending promotion. A leader that is
+    /// demoted transfers leadership once the change is committed.
+    Demote {
+        /// The member.
+        id: NodeId,
+    },
     /// Adds a learner that replaces a member in one step, once it has caught up and a quorum of the
     /// new voters is responding. A learner that was to replace the same voter is removed.
     Replace {
@@ -79,6 +85,7 @@ impl Change {
                 Ok(next)
             }
             Self::Remove { id } => members.without(*id),
+            Self::Demote { id } => members.demote(*id),
             Self::Replace { old, id, node } => replace(members, *old, *id, node),
             Self::Renew { id, node } => {
                 require_level(members.level, *id, node)?;
@@ -98,7 +105,9 @@ impl Change {
             Self::AddLearner { id, .. } | Self::AddVoter { id, .. } | Self::Replace { id, .. } => {
                 Some(*id)
             }
-            Self::Remove { .. } | Self::Renew { .. } | Self::Raise { .. } => None,
+            Self::Remove { .. } | Self::Demote { .. } | Self::Renew { .. } | Self::Raise { .. } => {
+                None
+            }
         }
     }
 
@@ -109,6 +118,7 @@ impl Change {
                 Self::AddLearner { id, .. } => members.contains(*id),
                 Self::AddVoter { id, .. } => members.voters.contains(id),
                 Self::Remove { id } => !members.contains(*id),
+                Self::Demote { id } => members.learners.contains(id),
                 Self::Replace { old, id, .. } => {
                     let came = members.contains(*id) && !members.wishes.contains_key(id);
                     came && (old == id || !members.contains(*old))
@@ -128,39 +138,6 @@ impl Change {
             return None;
         };
         (!members.contains(*id)).then_some(Reject::UnknownNode { node: *id })
-    }
-}
-
-/// A change as the leader tracks it. [`Change`] is exhaustive, so it cannot name a demotion.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Goal {
-    Change(Change),
-    Demote(NodeId),
-}
-
-impl Goal {
-    pub(crate) fn begin(&self, members: &Membership) -> Result<Membership, Reject> {
-        match self {
-            Self::Change(change) => change.begin(members),
-            Self::Demote(id) => members.demote(*id),
-        }
-    }
-
-    pub(crate) const fn added_node(&self) -> Option<NodeId> {
-        let Self::Change(change) = self else { return None };
-        change.added_node()
-    }
-
-    pub(crate) fn is_done(&self, members: &Membership) -> bool {
-        match self {
-            Self::Change(change) => change.is_done(members),
-            Self::Demote(id) => !members.is_joint() && members.learners.contains(id),
-        }
-    }
-
-    pub(crate) fn superseded(&self, members: &Membership) -> Option<Reject> {
-        let Self::Change(change) = self else { return None };
-        change.superseded(members)
     }
 }
 
@@ -285,7 +262,7 @@ impl Membership {
         let mut next = self.enter_joint(voters);
         next.wishes.remove(&id);
         if let Some(old) = replaced {
-            // An older release may have recorded other successors. They stay learners.
+            // A log from an older release may record other successors. They stay learners.
             next.wishes.retain(|_, replaces| *replaces != Some(old));
         }
         next

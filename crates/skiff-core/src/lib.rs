@@ -13,7 +13,6 @@ extern crate alloc;
 mod apply;
 mod change;
 mod codec;
-mod compat;
 mod config;
 mod entry;
 mod error;
@@ -44,7 +43,6 @@ mod types;
 
 pub use change::Change;
 pub use codec::Malformed;
-pub use compat::Fate;
 pub use config::{Config, Options, Recovered};
 pub use entry::{Entry, Payload};
 pub use error::{ConfigError, Fatal, LoadError, Reject, StartError, TransferFailure};

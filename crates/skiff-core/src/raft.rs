@@ -27,7 +27,6 @@ use bytes::Bytes;
 use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
     apply::ApplyQueue,
-    change::Goal,
     config::{Config, Recovered},
     entry::Entry,
     error::{Fatal, LoadError, Reject, StartError, TransferFailure},
@@ -197,18 +196,6 @@ impl Raft {
         is_appended
     }
 
-    /// Turns a voter into a learner, or cancels a learner's pending promotion. It is a membership
-    /// change like those of [`Input::ChangeMembership`], with the same responses. A leader that is
-    /// demoted transfers leadership once the change is committed.
-    pub fn demote(&mut self, now: Instant, token: Token, id: NodeId) {
-        if self.stopped.is_some() {
-            return self.local.reject(token, Reject::Stopped { position: None });
-        }
-        self.advance(now, |raft| {
-            raft.as_leader(token, |leader, local| leader.change(local, token, Goal::Demote(id)));
-        });
-    }
-
     /// Runs one step at `now`, and the checks that follow every step.
     fn advance(&mut self, now: Instant, step: impl FnOnce(&mut Self)) {
         let before = self.local.config.check_invariants.then(|| PreviousState::of(self));
@@ -247,11 +234,8 @@ impl Raft {
             Input::TransferLeadership { token, to } => {
                 self.as_leader(token, |leader, local| leader.begin_transfer(local, token, to));
             }
-            // A `Goal` is a public `Change`, or a demotion, which has its own entry point.
             Input::ChangeMembership { token, change } => {
-                self.as_leader(token, |leader, local| {
-                    leader.change(local, token, Goal::Change(change))
-                });
+                self.as_leader(token, |leader, local| leader.change(local, token, change));
             }
             Input::Cancel { token } => self.cancel(token),
             Input::SetMembership { membership } => self.set_membership(*membership),

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends where something fails")]
 
-use std::{any::TypeId, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use skiff::{
@@ -110,11 +110,4 @@ async fn node_rejects_client_queries_unless_enabled() {
     let client = Client::<Kv>::with_transport(network.transport(), "skiff", ["a"]).unwrap();
     let error = client.query(Consistency::Local, Query::Len).await.unwrap_err();
     assert!(matches!(error, ReadError::Unsupported { .. }), "{error}");
-}
-
-#[test]
-#[expect(unused_qualifications, reason = "both paths are meant to lead to one type")]
-fn the_package_named_skiff_has_the_same_types_and_features() {
-    assert_eq!(TypeId::of::<skiff_former_name::Node<Kv>>(), TypeId::of::<Node<Kv>>());
-    assert_eq!(TypeId::of::<skiff_former_name::Tls>(), TypeId::of::<skiff::Tls>());
 }

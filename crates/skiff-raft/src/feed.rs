@@ -98,6 +98,18 @@ impl<M: Snapshots> Node<M> {
         self.open_feed(from, Some(cursor)).await
     }
 
+    /// Opens a feed from the index `from` on, for `feed(index)` of the Node.js package. Unlike
+    /// [`feed_from`](Self::feed_from), it cannot check the instance, reports no progress, and
+    /// continues after a gap, for which it yields [`FeedItem::Skipped`]. Internal.
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError::Compacted`] if a command from `from` on may be missing from the log.
+    #[doc(hidden)]
+    pub async fn feed_at_index(&self, from: Index) -> Result<Feed<M>, FeedError> {
+        self.open_feed(from, None).await
+    }
+
     /// Opens a feed at the index `from`. With a `cursor`, the feed is strict.
     pub(crate) async fn open_feed(
         &self,

@@ -99,7 +99,6 @@ mod applying_thread;
 pub mod backup;
 pub mod client;
 mod clock;
-mod compat;
 mod condition;
 mod driver;
 mod error;
@@ -156,10 +155,6 @@ pub use skiff_replica::{
     Environment, Lineage, RESTART_REJECTIONS, Refused, StartError as ReplicaStartError, Step,
     check_machine,
 };
-// The compiler ignores `deprecated` on a re-export, so the former names are only left out of the
-// documentation. The glossary gives their successors.
-#[doc(hidden)]
-pub use skiff_replica::{Fate, KeepsNothing, Mark, Taken, Why};
 // These are parts of the log's and the store's formats, which `skiff-replica` documents.
 #[doc(hidden)]
 pub use skiff_replica::{HoldChange, SessionAsk, SessionEntry, Sessions, Standing};

@@ -13,8 +13,8 @@ mod submitted;
 use std::{fmt, marker::PhantomData, net::SocketAddr, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    Call, CommandError, CommandMode, CommitStatus, Comparison, EntryPosition, Index, Input,
-    InstanceId, Leader, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot,
+    CommandError, CommandMode, CommitStatus, Comparison, EntryPosition, Index, Input, InstanceId,
+    Leader, LocalRequest, Outcome, Refused, SnapshotError, Snapshots, Stateless, TakenSnapshot,
     TransferError, core::NodeId, encode_command,
 };
 use tokio::sync::{broadcast, oneshot};
@@ -372,7 +372,7 @@ impl<M: Snapshots> Node<M> {
     /// If the transfer fails. [`TransferError::NotLeader`] names the node to ask instead.
     pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), TransferError> {
         let to = to.map(str::to_owned);
-        self.admin_request(Call::Transfer(to), self.options().command_timeout)
+        self.admin_request(LocalRequest::Transfer(to), self.options().command_timeout)
             .await
             .map(drop)
             .map_err(Into::into)
@@ -403,7 +403,9 @@ impl<M: Snapshots> Node<M> {
     /// # }
     /// ```
     pub async fn outcome(&self, position: EntryPosition) -> Result<CommitStatus, CommandError> {
-        let word = self.admin_request(Call::Fate(position), self.options().command_timeout).await?;
+        let word = self
+            .admin_request(LocalRequest::Fate(position), self.options().command_timeout)
+            .await?;
         decode_commit_status(&word)
     }
 
@@ -420,7 +422,8 @@ impl<M: Snapshots> Node<M> {
     /// If the node is not a member of a cluster, or the snapshot cannot be written. The stored data
     /// is then unchanged.
     pub async fn snapshot(&self) -> Result<TakenSnapshot, SnapshotError> {
-        let bytes = self.admin_request(Call::Snapshot, self.options().change_timeout).await?;
+        let bytes =
+            self.admin_request(LocalRequest::Snapshot, self.options().change_timeout).await?;
         decode_taken(&bytes)
     }
 
@@ -436,19 +439,20 @@ impl<M: Snapshots> Node<M> {
     /// As [`command`](Self::command), or [`CommandError::Unsupported`] if the state machine has no
     /// [digest](crate::StateMachine::digest) or a member's version does not support comparison.
     pub async fn compare(&self) -> Result<Comparison, CommandError> {
-        let bytes = self.admin_request(Call::Compare, self.options().command_timeout).await?;
+        let bytes =
+            self.admin_request(LocalRequest::Compare, self.options().command_timeout).await?;
         decode_comparison(&bytes)
     }
 
     /// Sends a request for the node itself rather than its state machine.
     async fn admin_request(
         &self,
-        request: impl Into<skiff_replica::LocalRequest>,
+        request: LocalRequest,
         timeout: Duration,
     ) -> Result<bytes::Bytes, Refused> {
         let (reply, answer) = reply::channel();
         let _ended = self.shared.mailbox.request(Request::Admin {
-            request: Box::new(request.into()),
+            request: Box::new(request),
             timeout,
             reply,
         });

@@ -8,8 +8,8 @@ use std::{
 
 use skiff_core::{Config, NodeId};
 use skiff_replica::{
-    Applier, At, Call, Encoded, Input, Instant, Job, LinkId, Replica, Settings, Start, State,
-    StateMachine, Token,
+    Applier, At, Encoded, Input, Instant, Job, LinkId, LocalRequest, Replica, Settings, Start,
+    State, StateMachine, Token,
 };
 use skiff_storage::Identity;
 use skiff_transport::Signal;
@@ -147,10 +147,12 @@ impl Cluster {
         for _ in 0..callers {
             let node = &mut self.nodes[leader];
             node.tokens += 1;
-            let call = Call::Command(1_i64.encode().expect("a number can be encoded"));
+            let call = LocalRequest::Command(1_i64.encode().expect("a number can be encoded"));
             let deadline = Instant(self.now + 5_000_000_000);
-            let input = Input::Call { token: Token(node.tokens), call, deadline };
-            self.inputs[leader].push_back(input);
+            node.replica.request(Instant(self.now), Token(node.tokens), call, deadline);
+        }
+        while let Some(task) = self.nodes[leader].replica.next_task() {
+            self.work(leader, task.job);
         }
         self.settle();
     }

@@ -14,8 +14,8 @@ use crate::{
     types::LinkId,
 };
 
-/// An input to [`Replica::step`](crate::Replica::step): a timer, network activity, a request or the
-/// completion of a [`Job`]. Inputs and [notices](crate::Notice) are plain data, so an execution can
+/// An input to [`Replica::step`](crate::Replica::step): a timer, network activity, or the completion
+/// of a [`Job`]. Inputs and [notices](crate::Notice) are plain data, so an execution can
 /// be recorded and replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
@@ -44,16 +44,6 @@ pub enum Input {
         link: LinkId,
         /// The error message.
         reason: String,
-    },
-    /// A local request. [`Replica::request`](crate::Replica::request) accepts more kinds.
-    #[doc(alias = "request")]
-    Call {
-        /// The request ID, numbered as for that method.
-        token: Token,
-        /// The requested operation.
-        call: Call,
-        /// The replica completes or rejects the request by this time.
-        deadline: Instant,
     },
     /// Cancels a request, which gets no reply. Its command is dropped if not yet in the log.
     Cancel {
@@ -188,34 +178,11 @@ pub enum Input {
     },
     /// Starts a graceful shutdown: transfers leadership, finishes requests in flight and redirects
     /// clients. [`Job::Stop`] follows within five times `max_election_timeout`. The node remains a
-    /// member, unlike with [`Call::Leave`].
+    /// member, unlike with [`LocalRequest::Leave`].
     #[doc(alias = "graceful shutdown")]
     Leave,
     /// Stops immediately: replies to every pending request, then emits [`Job::Stop`].
     Stop,
-}
-
-/// A request from a local caller, for [`Replica::request`](crate::Replica::request).
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub enum LocalRequest {
-    /// A plain command, a read, or a session or admin operation.
-    Call(Call),
-    /// A command that is never applied before an earlier ordered command that succeeds. It is
-    /// forwarded to at most one leader.
-    OrderedCommand(Bytes),
-    /// A command whose index is returned: in its [`Job::Apply`], or before the encoded response.
-    IndexedCommand(Bytes),
-    /// Turns the named voter into a learner. Responds with no bytes.
-    Demote(String),
-    /// Changes a feed hold. Completes like a [`Call::Session`], but a follower always forwards it.
-    Hold(Box<HoldChange>),
-}
-
-impl From<Call> for LocalRequest {
-    fn from(call: Call) -> Self {
-        Self::Call(call)
-    }
 }
 
 /// A command from a local caller, for [`Replica::request_run`](crate::Replica::request_run).
@@ -242,9 +209,8 @@ impl AsMut<Bytes> for LocalCommand {
 
 /// The kind of request that a [`LocalCommand`] stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CommandMode {
-    /// A [`Call::Command`].
+    /// A [`LocalRequest::Command`].
     Plain,
     /// A [`LocalRequest::OrderedCommand`].
     Ordered,
@@ -255,24 +221,30 @@ pub enum CommandMode {
 impl CommandMode {
     pub(crate) const fn request(self, command: Bytes) -> LocalRequest {
         match self {
-            Self::Plain => LocalRequest::Call(Call::Command(command)),
+            Self::Plain => LocalRequest::Command(command),
             Self::Ordered => LocalRequest::OrderedCommand(command),
             Self::Indexed => LocalRequest::IndexedCommand(command),
         }
     }
 }
 
-/// A request's operation. Unless noted, it completes with a [`Job::Respond`]. Any request can fail
-/// with a [`Job::Refuse`] instead.
-#[doc(alias = "request")]
+/// A request from a local caller, for [`Replica::request`](crate::Replica::request). Unless noted,
+/// it completes with a [`Job::Respond`]. Any request can fail with a [`Job::Refuse`] instead.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Call {
+pub enum LocalRequest {
     /// Replicates and applies a command. Completes with a [`Job::Apply`] that carries the token, or
     /// with a [`Job::Respond`] if the command was forwarded to the leader.
     Command(Bytes),
+    /// A command that is never applied before an earlier ordered command that succeeds. It is
+    /// forwarded to at most one leader.
+    OrderedCommand(Bytes),
+    /// A command whose index is returned: in its [`Job::Apply`], or before the encoded response.
+    IndexedCommand(Bytes),
     /// A client session operation. Completes like a command, but its response is the
     /// [`Answer`](crate::Answer) from the applier.
     Session(SessionAsk),
+    /// Changes a feed hold. Completes like a session operation, but a follower always forwards it.
+    Hold(Box<HoldChange>),
     /// Waits until a read with this consistency is safe. Completes with [`Job::ReadReady`].
     Read(Consistency),
     /// Transfers leadership to the named member, or to the most up-to-date one. Responds with no

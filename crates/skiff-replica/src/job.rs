@@ -208,7 +208,7 @@ pub enum Job {
     Respond {
         /// The request ID.
         token: Token,
-        /// The encoded response; see [`Call`](crate::Call) for each operation's format.
+        /// The encoded response; see [`LocalRequest`](crate::LocalRequest) for each format.
         response: Bytes,
     },
     /// Fail a local request. Ignore this if the caller already has its response.

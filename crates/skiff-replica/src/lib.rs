@@ -6,7 +6,6 @@ mod apply;
 mod bootstrap;
 mod commit_status;
 mod comparison;
-mod compat;
 mod context;
 mod data_fault;
 mod error;
@@ -44,7 +43,6 @@ pub use apply::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::{Comparison, ComparisonSubject};
-pub use compat::{Fate, KeepsNothing, Mark, Piece, Proposal, Taken, Why};
 #[doc(hidden)]
 pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
@@ -52,7 +50,7 @@ pub use error::{
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
 };
 pub use event::{Event, Refusal};
-pub use input::{Call, CommandMode, Input, LocalCommand, LocalRequest};
+pub use input::{CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::{Job, Task};
 pub use level::{FEATURE_LEVEL, MIN_PEER_LEVEL};
 pub use lineage::Lineage;

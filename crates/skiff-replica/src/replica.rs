@@ -79,7 +79,7 @@ use crate::{
 #[derive(Debug)]
 pub struct Replica {
     phase: Phase,
-    pub(crate) cx: Context,
+    cx: Context,
     bootstrap: Bootstrap,
     /// The memberships seen at the end of the last step, to detect changes.
     roster: Roster,
@@ -96,7 +96,7 @@ pub struct Replica {
     results: ResultComparison,
     /// Keeps the part of the log that consumers of the change feed still need.
     retention: Retention,
-    pub(crate) snapshots: Snapshots,
+    snapshots: Snapshots,
     repair_server: RepairServer,
     /// Present until the replay is complete.
     replay: Option<Replay>,
@@ -105,8 +105,8 @@ pub struct Replica {
     /// The node was removed, and completes its commands in flight until this instant.
     removal: Option<Instant>,
     /// The state machine's size in bytes, as the driver last reported it.
-    pub(crate) quota_usage: u64,
-    pub(crate) sleep: Sleep,
+    quota_usage: u64,
+    sleep: Sleep,
     /// Present once a member with a sound state has stopped.
     final_state: Option<Box<FinalState>>,
 }
@@ -240,12 +240,7 @@ impl Replica {
     /// Handles one input. An earlier `now` than before counts as the latest one seen. After
     /// [`Job::Stop`], requests are refused and all other inputs ignored.
     pub fn step(&mut self, now: Instant, input: Input) {
-        match input {
-            Input::Call { token, call, deadline } => {
-                self.request(now, token, call.into(), deadline)
-            }
-            input => self.advance(now, None, |replica| replica.dispatch(input)),
-        }
+        self.advance(now, None, |replica| replica.dispatch(input));
     }
 
     /// Handles a local request, which is completed or rejected by `deadline`. The driver must
@@ -270,7 +265,7 @@ impl Replica {
     }
 
     /// Runs one step, and the checks that follow every step. `request` is the request that it opens.
-    pub(crate) fn advance(
+    fn advance(
         &mut self,
         now: Instant,
         request: Option<Token>,

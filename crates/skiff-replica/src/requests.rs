@@ -40,7 +40,7 @@ use self::{
 pub(crate) use self::{
     order::Path,
     replay::Replay,
-    stage::{BackupRead, ChangeRequest, Operation, Stage},
+    stage::{BackupRead, Operation, Stage},
 };
 use crate::{
     error::{Outcome, Refused},

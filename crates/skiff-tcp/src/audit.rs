@@ -15,7 +15,6 @@ pub(crate) fn describe(request: &Request, is_reading: impl FnOnce() -> bool) -> 
         Ask::Change(change) => format!("{change:?}"),
         Ask::Transfer { to: Some(name) } => format!("Transfer to {name:?}"),
         Ask::Transfer { to: None } => "Transfer".to_owned(),
-        Ask::Demote { name } => format!("Demote {name:?}"),
         Ask::StartReplica { group } => format!("Start a replica of group {group}"),
         Ask::SetDrained(true) => "Mark the host as drained".to_owned(),
         Ask::SetDrained(false) => "Let the drained host take replicas".to_owned(),

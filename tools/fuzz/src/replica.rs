@@ -10,7 +10,7 @@ mod strangers;
 use bytes::Bytes;
 use skiff_core::NodeId;
 use skiff_kv::{Command, Query};
-use skiff_replica::{Call, Consistency, Encoded, Input, LinkId};
+use skiff_replica::{Consistency, Encoded, Input, LinkId, LocalRequest};
 use skiff_transport::Signal;
 
 use self::node::Node;
@@ -71,7 +71,7 @@ fn act(node: &mut Node, source: &mut Source<'_>) {
         29 => node.cancel(u64::from(source.byte())),
         30 => {
             let command = command(source);
-            node.call(Call::Command(command), 5_000 * MILLISECOND);
+            node.call(LocalRequest::Command(command), 5_000 * MILLISECOND);
         }
         _ => node.restart(),
     }
@@ -99,15 +99,15 @@ fn command(source: &mut Source<'_>) -> Bytes {
     command.encode().unwrap_or_default()
 }
 
-fn call(source: &mut Source<'_>) -> Call {
+fn call(source: &mut Source<'_>) -> LocalRequest {
     match source.pick(8) {
-        0 => Call::Command(Bytes::copy_from_slice(source.bytes(300))),
-        1 | 2 => Call::Command(command(source)),
-        3 => Call::Read(Consistency::Local),
-        4 => Call::Read(Consistency::BoundedStale(source.number())),
-        6 => Call::Change(messages::change(source)),
-        7 => Call::Leave,
-        _ => Call::Read(Consistency::Linearizable),
+        0 => LocalRequest::Command(Bytes::copy_from_slice(source.bytes(300))),
+        1 | 2 => LocalRequest::Command(command(source)),
+        3 => LocalRequest::Read(Consistency::Local),
+        4 => LocalRequest::Read(Consistency::BoundedStale(source.number())),
+        6 => LocalRequest::Change(messages::change(source)),
+        7 => LocalRequest::Leave,
+        _ => LocalRequest::Read(Consistency::Linearizable),
     }
 }
 

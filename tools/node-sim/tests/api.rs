@@ -12,14 +12,12 @@ use std::{
 const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
 const BINDING: &str = "internal; the tests of the Node.js package cover it";
-const DEPRECATED: &str = "a deprecated name of a method that is used";
 const IMPORT: &str = "internal; only the program imports etcd's files, and its tests cover that";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
 const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
 const UNUSED: &[(&str, &str)] = &[
     ("Builder::adopt_state", "every instance begins empty or from a backup"),
-    ("Builder::checkpoint_after", DEPRECATED),
     ("Builder::id_generator", "the operator refers to servers by their names"),
     ("Builder::imported_state", IMPORT),
     ("Builder::machine_version", BINDING),
@@ -29,15 +27,12 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
     ("Client::drain_host_to", "internal; `drain_host` calls it"),
-    ("Client::over", DEPRECATED),
     ("Client::query_newest", BINDING),
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
     ("HostBuilder::tls", TLS),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
-    ("Node::probe", DEPRECATED),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
-    ("Node::state", DEPRECATED),
 ];
 
 fn sources(directory: &Path) -> Vec<String> {

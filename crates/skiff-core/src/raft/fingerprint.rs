@@ -138,7 +138,7 @@ fn transfer(transfer: Option<Transfer>, local: &Local, to: &mut impl Hasher) {
 fn changes(changes: &Changes, local: &Local, to: &mut impl Hasher) {
     let timeout = CHANGE_TIMEOUTS * local.config.max_election_timeout;
     let waiting = changes.waiting.as_ref();
-    waiting.map(|one| (one.token, &one.goal, age(one.since, local, timeout))).hash(to);
+    waiting.map(|one| (one.token, &one.change, age(one.since, local, timeout))).hash(to);
     (&changes.started, &changes.active).hash(to);
     let left = |one: &Leaving| (age(one.since, local, timeout), one.round, one.timeout_now_sent);
     changes.leaving.as_ref().map(left).hash(to);

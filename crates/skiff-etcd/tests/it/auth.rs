@@ -285,8 +285,7 @@ async fn the_log_has_no_password_and_earlier_releases_get_no_new_command() {
     let version = async || node.read(Consistency::Local, Store::snapshot_version).await.unwrap();
     client.put("old", "").await;
     let last_old = node.applied();
-    #[expect(deprecated, reason = "this feed yields only commands")]
-    let mut feed = node.feed(Index(2)).await.unwrap();
+    let mut feed = node.feed_at_index(Index(2)).await.unwrap();
     assert_eq!(version().await, 0);
     client.secure().await.0.put("new", "").await;
     assert_eq!(version().await, 1);

@@ -172,8 +172,7 @@ async fn feed<P: Profile>(
     mut steps: Steps,
 ) {
     let (feed, has_cursor) = match from {
-        #[expect(deprecated, reason = "the JavaScript API has this form too")]
-        Start::Index(index) => (node.feed(Index(index)).await, false),
+        Start::Index(index) => (node.feed_at_index(Index(index)).await, false),
         Start::Cursor(cursor) => (node.feed_from(cursor).await, true),
     };
     let mut feed = match feed {

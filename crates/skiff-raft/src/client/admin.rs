@@ -64,7 +64,7 @@ impl<M> Client<M> {
     ///
     /// If the change is rejected or does not complete in time.
     pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.change_within(Ask::Change(change), self.timeout).await
+        self.change_within(change, self.timeout).await
     }
 
     /// Invites a new node as a learner, like [`Node::add_learner`](crate::Node::add_learner).
@@ -117,7 +117,7 @@ impl<M> Client<M> {
         let name = name.into();
         let status = |timeout| self.leader_status(timeout);
         match Status::prepare_promotion(&name, self.timeout, status).await? {
-            Some((change, timeout)) => self.change_within(Ask::Change(change), timeout).await,
+            Some((change, timeout)) => self.change_within(change, timeout).await,
             None => Ok(()),
         }
     }
@@ -128,7 +128,7 @@ impl<M> Client<M> {
     ///
     /// If the change is rejected or does not complete in time.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        self.change_within(Ask::Demote { name: name.into() }, self.timeout).await
+        self.change(MemberChange::Demote { name: name.into() }).await
     }
 
     /// The leader's status, or a follower's if this client cannot reach the leader directly.
@@ -169,13 +169,17 @@ impl<M> Client<M> {
 
     /// Sends a membership change to the leader, and repeats it after a lost connection. The error
     /// accounts for all attempts, because an earlier one may have begun the change.
-    async fn change_within(&self, change: Ask, timeout: Duration) -> Result<(), ChangeError> {
+    async fn change_within(
+        &self,
+        change: MemberChange,
+        timeout: Duration,
+    ) -> Result<(), ChangeError> {
         let deadline = Instant::now() + timeout;
-        let is_removal = matches!(change, Ask::Change(MemberChange::Remove { .. }));
+        let is_removal = matches!(change, MemberChange::Remove { .. });
         let mut begun = false;
         let policy = Policy::Idempotent { maybe_applied: &mut begun };
         let cluster = self.target(deadline).await;
-        match cluster.retry(&change, Route::LEADER, policy, deadline).await.1 {
+        match cluster.retry(&Ask::Change(change), Route::LEADER, policy, deadline).await.1 {
             Attempt::Answered(Ok(_)) => Ok(()),
             // An earlier attempt removed the member, and its response was lost.
             Attempt::Answered(Err(Refused::Change {

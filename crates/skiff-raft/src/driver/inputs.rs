@@ -3,7 +3,7 @@
 use std::{mem, time::Duration};
 
 use skiff_replica::{
-    self as replica, Call, Input, LinkId, LocalCommand, Notice, Token,
+    Input, LinkId, LocalCommand, LocalRequest, Notice, Token,
     transport::{Envelope, Signal},
 };
 
@@ -118,13 +118,13 @@ impl Driver {
         match request {
             Request::Commands(count) => self.submit_run(inbox.commands(count)),
             Request::Session { ask, timeout, reply } => {
-                self.request(Caller::Session(reply), Call::Session(ask).into(), timeout);
+                self.request(Caller::Session(reply), LocalRequest::Session(ask), timeout);
             }
             Request::Hold { change, timeout, reply } => {
-                self.request(Caller::Session(reply), replica::LocalRequest::Hold(change), timeout);
+                self.request(Caller::Session(reply), LocalRequest::Hold(change), timeout);
             }
             Request::Read { consistency, timeout, reply } => {
-                self.request(Caller::Read(reply), Call::Read(consistency).into(), timeout);
+                self.request(Caller::Read(reply), LocalRequest::Read(consistency), timeout);
             }
             Request::Admin { request, timeout, reply } => {
                 self.request(Caller::Admin(reply), *request, timeout);
@@ -157,7 +157,7 @@ impl Driver {
     }
 
     /// Submits a local request. Dropping the caller cancels it while that is still possible.
-    fn request(&mut self, caller: Caller, request: replica::LocalRequest, timeout: Duration) {
+    fn request(&mut self, caller: Caller, request: LocalRequest, timeout: Duration) {
         if caller.is_gone() {
             return;
         }

@@ -107,7 +107,7 @@ impl<M: Snapshots> Supervisor<M> {
     }
 
     /// Runs `task` with each node that the supervisor has started or starts later. Use it for a
-    /// group's [leader tasks](Node::while_leader) and [feeds](Node::feed).
+    /// group's [leader tasks](Node::while_leader) and [feeds](Node::feed_from).
     ///
     /// The function receives the group's number and its node. Its future is spawned on the runtime
     /// that called [`Host::supervise`], and is dropped 1 s after that node has stopped.

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use bytes::Bytes;
-use skiff_replica::{Call, SnapshotError, Snapshots, transport::Ask};
+use skiff_replica::{LocalRequest, SnapshotError, Snapshots, transport::Ask};
 use tokio::{io::AsyncWrite, time::timeout};
 
 use super::Node;
@@ -16,7 +16,9 @@ impl<M: Snapshots> SnapshotProvider for Node<M> {
         let Ask::Backup { position, offset, bytes_max } = ask else {
             return Err(invalid_response("not a backup request"));
         };
-        Ok(self.admin_request(Call::Backup { position, offset, bytes_max }, chunk_timeout).await?)
+        Ok(self
+            .admin_request(LocalRequest::Backup { position, offset, bytes_max }, chunk_timeout)
+            .await?)
     }
 }
 

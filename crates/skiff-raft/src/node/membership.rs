@@ -4,7 +4,7 @@ mod promotion;
 
 use std::time::Duration;
 
-use skiff_replica::{Call, ChangeError, LocalRequest, MemberChange, Snapshots};
+use skiff_replica::{ChangeError, LocalRequest, MemberChange, Snapshots};
 
 use super::Node;
 use crate::status::Status;
@@ -52,7 +52,9 @@ impl<M: Snapshots> Node<M> {
             if has_stopped { Err(ChangeError::Stopped) } else { Ok(status) }
         };
         match Status::prepare_promotion(&name, timeout, status).await? {
-            Some((change, timeout)) => self.request_change(Call::Change(change), timeout).await,
+            Some((change, timeout)) => {
+                self.request_change(LocalRequest::Change(change), timeout).await
+            }
             None => Ok(()),
         }
     }
@@ -65,7 +67,7 @@ impl<M: Snapshots> Node<M> {
     ///
     /// If no member has this name, it is the last voter, or the change would lose quorum.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
-        self.request_change(LocalRequest::Demote(name.into()), self.options().change_timeout).await
+        self.change(MemberChange::Demote { name: name.into() }).await
     }
 
     /// Removes the named member. It is notified, and stays out of the cluster until it is started
@@ -100,16 +102,16 @@ impl<M: Snapshots> Node<M> {
     ///
     /// As [`remove`](Self::remove).
     pub async fn leave(&self) -> Result<(), ChangeError> {
-        self.request_change(Call::Leave, self.options().change_timeout).await
+        self.request_change(LocalRequest::Leave, self.options().change_timeout).await
     }
 
     async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.request_change(Call::Change(change), self.options().change_timeout).await
+        self.request_change(LocalRequest::Change(change), self.options().change_timeout).await
     }
 
     async fn request_change(
         &self,
-        request: impl Into<LocalRequest>,
+        request: LocalRequest,
         timeout: Duration,
     ) -> Result<(), ChangeError> {
         self.admin_request(request, timeout).await.map(drop).map_err(Into::into)

@@ -1,8 +1,6 @@
 //! A durable state machine and its log must stay consistent with each other. A failed checkpoint
 //! stops the node with an error, and loses no data.
 
-#![expect(deprecated, reason = "`Node::feed` must keep working")]
-
 use std::{
     io::Read,
     sync::{Arc, Mutex, MutexGuard},
@@ -364,7 +362,7 @@ async fn a_feed_delivers_the_entries_that_a_crashed_state_machine_had_stored() {
     let kept = medium.kept().clone();
     node.stop().await.unwrap();
     let node = start(&log, &Medium::of(kept), u64::MAX).await.unwrap();
-    let mut feed = node.feed(Index(0)).await.unwrap();
+    let mut feed = node.feed_at_index(Index(0)).await.unwrap();
     node.command(4).await.unwrap();
     for expected in 1..=4 {
         let item = soon("an item", feed.next()).await.unwrap();

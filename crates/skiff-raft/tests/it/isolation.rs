@@ -260,9 +260,7 @@ fn a_node_ends_with_its_runtime_and_frees_its_directory_and_port() {
         });
         drop(application);
         assert!(matches!(runtime(0).block_on(node.stopped()), Err(NodeError::Gone)));
-        #[expect(deprecated, reason = "a stopped node has a different role, but this state")]
-        let state = node.state();
-        assert_eq!(state, "idle");
+        assert_eq!(runtime(0).block_on(node.status()).state, "idle");
     }
 }
 

@@ -1,7 +1,5 @@
 //! The feed's commands and items after restarts, crashes and disk faults.
 
-#![expect(deprecated, reason = "`Node::feed` must keep working")]
-
 mod holds;
 mod items;
 mod machines;
@@ -101,7 +99,7 @@ async fn session_commands_are_delivered_once_after_checkpoints_and_snapshots() {
             let node = start::<M>(&disk).await;
             let sent = Vec::from_iter(1..=run * 20);
             assert_eq!(consume(&node, Cursor::START).await.unwrap(), sent);
-            let mut by_index = node.feed(Index(0)).await.unwrap();
+            let mut by_index = node.feed_at_index(Index(0)).await.unwrap();
             for one in sent {
                 let item = by_index.next().await.unwrap().unwrap();
                 assert!(matches!(item, FeedItem::Command { command, .. } if command == one));
@@ -191,7 +189,7 @@ async fn a_missing_corrupt_stale_or_foreign_history_is_a_gap() {
         let error = consume(&node, Cursor::START).await.unwrap_err();
         assert!(matches!(error, FeedError::HistoryLost { through, .. } if through == end.index()));
         assert_eq!(consume(&node, end).await.unwrap(), [4]);
-        let item = node.feed(end.index()).await.unwrap().next().await.unwrap().unwrap();
+        let item = node.feed_at_index(end.index()).await.unwrap().next().await.unwrap().unwrap();
         assert!(matches!(item, FeedItem::Command { command: 2, .. }), "{item:?}");
         assert_eq!(item.emitted::<String>().unwrap_err().code(), "EHISTORYLOST");
         node.stop().await.unwrap();
@@ -210,7 +208,7 @@ async fn only_sessions_need_a_history_and_without_it_they_are_skipped() {
     node.stop().await.unwrap();
     disk.take_away(&files(&disk)[0]);
     let node = start::<Counter>(&disk).await;
-    let mut feed = node.feed(Index(0)).await.unwrap();
+    let mut feed = node.feed_at_index(Index(0)).await.unwrap();
     assert!(matches!(feed.next().await, Ok(Some(FeedItem::Command { command: 1, .. }))));
     let skipped = feed.next().await.unwrap().unwrap();
     assert!(matches!(skipped, FeedItem::Skipped { through, .. } if through == last));

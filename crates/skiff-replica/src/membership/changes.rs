@@ -21,7 +21,7 @@ use crate::{
     error::{ChangeRejection, Outcome, Refused},
     event::Refusal,
     peers::{Links, Peer},
-    requests::{ChangeRequest, Operation, Stage},
+    requests::{Operation, Stage},
     types::LinkId,
     view::{View, member_at, member_named},
 };
@@ -31,8 +31,7 @@ type Invalid = (ChangeRejection, String);
 
 /// Refuses a change that names an empty address. That would match unrelated peers: an accepted
 /// connection has no dialled address, and a node that does not listen advertises none.
-pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
-    let ChangeRequest::Member(change) = change else { return None };
+pub(crate) fn check_address(change: &MemberChange) -> Option<Refused> {
     address_of(change)?.is_empty().then(|| Refused::Change {
         why: ChangeRejection::NobodyThere,
         message: "the address is empty: give the address that the node listens on".to_owned(),
@@ -40,7 +39,7 @@ pub(crate) fn check_address(change: &ChangeRequest) -> Option<Refused> {
 }
 
 /// Starts a change on the leader; elsewhere forwards it or defers it.
-pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &mut Context) {
+pub(crate) fn route(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) {
     if raft.is_leader() {
         // A wait that has begun continues. Otherwise a voter's shutdown would start the change at
         // the worst moment: while the core still counts on that voter for the new quorum.
@@ -50,10 +49,7 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
         {
             return cx.defer(token, Operation::Change(change));
         }
-        return match change {
-            ChangeRequest::Member(change) => start(token, change, raft, cx),
-            ChangeRequest::Demote { name } => demote(token, name, raft, cx),
-        };
+        return start(token, change, raft, cx);
     }
     if !cx.requests.has_hops_left(token, &cx.local) {
         return cx.refuse(token, Refused::NotLeader { leader: View::of(raft).leader() });
@@ -68,10 +64,8 @@ pub(crate) fn route(token: Token, change: ChangeRequest, raft: &mut Raft, cx: &m
 }
 
 /// Whether a change removes or demotes this leader. The core refuses that for the last voter.
-fn retires_leader(change: &ChangeRequest, raft: &Raft) -> bool {
-    let (ChangeRequest::Member(MemberChange::Remove { name }) | ChangeRequest::Demote { name }) =
-        change
-    else {
+fn retires_leader(change: &MemberChange, raft: &Raft) -> bool {
+    let (MemberChange::Remove { name } | MemberChange::Demote { name }) = change else {
         return false;
     };
     let members = raft.membership();
@@ -88,7 +82,7 @@ fn can_retire(raft: &Raft, cx: &Context) -> bool {
     let is_settled = !members.is_joint() && *members == raft.committed_membership().1;
     let rivals = cx.requests.find(|stage| match stage {
         // A request whose learner only awaits its promotion blocks no other change.
-        Stage::Changing(ChangeRequest::Member(other)) if address_of(other).is_some() => !is_settled,
+        Stage::Changing(other) if address_of(other).is_some() => !is_settled,
         Stage::Changing(_) => true,
         _ => false,
     });
@@ -123,7 +117,7 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
     if let MemberChange::Remove { name } = &change {
         let Some(containing) = membership_with(name, raft) else {
             // A retry takes the member's absence for success, so the absence must be current.
-            cx.requests.advance(token, Stage::AbsenceCheck(change.into()));
+            cx.requests.advance(token, Stage::AbsenceCheck(change));
             return raft.step(cx.local.now, core::Input::Read { token });
         };
         members = containing;
@@ -132,7 +126,7 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
         // The connection may be left over from the lost member, which must not pass for its own
         // replacement.
         Some((id, _)) if !is_heard_since_request(id, token, cx) => {
-            return cx.defer(token, Operation::Change(change.into()));
+            return cx.defer(token, Operation::Change(change));
         }
         Some((id, node)) => {
             // While the promotion is pending, this is the same change as the first request's.
@@ -148,9 +142,9 @@ fn start(token: Token, change: MemberChange, raft: &mut Raft, cx: &mut Context) 
                     .refuse(token, Refused::Change { why: ChangeRejection::InProgress, message });
             }
             let Some(step) = replacement::next_step(resolved, raft, cx) else {
-                return retry_in_doubt(token, change.into(), cx);
+                return retry_in_doubt(token, change, cx);
             };
-            cx.requests.advance(token, Stage::Changing(change.into()));
+            cx.requests.advance(token, Stage::Changing(change));
             raft.step(cx.local.now, core::Input::ChangeMembership { token, change: step });
         }
         Ok(None) => {
@@ -199,11 +193,11 @@ fn membership_with<'a>(name: &str, raft: &'a Raft) -> Option<&'a Arc<Membership>
 /// The read of a removal that named no member is ready, so the membership here is current.
 pub(crate) fn absence_checked(
     token: Token,
-    change: ChangeRequest,
+    change: MemberChange,
     raft: &mut Raft,
     cx: &mut Context,
 ) {
-    let name = change.removes().unwrap_or_default();
+    let name = removed_member(&change).unwrap_or_default();
     if membership_with(name, raft).is_some() {
         // The member was added during the read.
         return route(token, change, raft, cx);
@@ -212,14 +206,10 @@ pub(crate) fn absence_checked(
     refuse(token, &change, Refused::Change { why, message }, cx);
 }
 
-fn demote(token: Token, name: String, raft: &mut Raft, cx: &mut Context) {
-    match find(&name, raft.membership()) {
-        Ok(id) => {
-            cx.requests.advance(token, Stage::Changing(ChangeRequest::Demote { name }));
-            raft.demote(cx.local.now, token, id);
-        }
-        Err((why, message)) => cx.refuse(token, Refused::Change { why, message }),
-    }
+/// The name of the member to remove, if the change is a removal.
+pub(crate) fn removed_member(change: &MemberChange) -> Option<&str> {
+    let MemberChange::Remove { name } = change else { return None };
+    Some(name)
 }
 
 /// Handles the leader's answer to a change that was forwarded on `link`.
@@ -246,14 +236,14 @@ pub(crate) fn connection_lost(link: LinkId, cx: &mut Context) {
     }
 }
 
-fn retry_in_doubt(token: Token, change: ChangeRequest, cx: &mut Context) {
+fn retry_in_doubt(token: Token, change: MemberChange, cx: &mut Context) {
     cx.requests.set_in_doubt(token);
     cx.defer(token, Operation::Change(change));
 }
 
 /// Refuses a change, unless it is a retried removal whose first attempt succeeded.
-fn refuse(token: Token, change: &ChangeRequest, refused: Refused, cx: &mut Context) {
-    let is_gone = change.removes().is_some()
+fn refuse(token: Token, change: &MemberChange, refused: Refused, cx: &mut Context) {
+    let is_gone = removed_member(change).is_some()
         && matches!(refused, Refused::Change { why: ChangeRejection::UnknownMember, .. });
     if is_gone && cx.requests.is_in_doubt(token) {
         return cx.respond(token, Bytes::new());
@@ -270,6 +260,9 @@ fn resolve(
     let (address, old) = match change {
         MemberChange::Remove { name } => {
             return Ok(Some(Change::Remove { id: find(name, members)? }));
+        }
+        MemberChange::Demote { name } => {
+            return Ok(Some(Change::Demote { id: find(name, members)? }));
         }
         MemberChange::Replace { name, address } => match find(name, members) {
             Ok(old) => (address, Some(old)),
@@ -363,7 +356,7 @@ fn address_of(change: &MemberChange) -> Option<&str> {
         MemberChange::AddLearner { address }
         | MemberChange::AddVoter { address }
         | MemberChange::Replace { address, .. } => Some(address),
-        MemberChange::Remove { .. } => None,
+        MemberChange::Remove { .. } | MemberChange::Demote { .. } => None,
     }
 }
 
@@ -415,9 +408,9 @@ fn rejected_at(address: &str, reason: impl fmt::Display) -> String {
 }
 
 /// Whether a request needs a further change after the one that the core has finished.
-fn has_further_step(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
+fn has_further_step(change: &MemberChange, raft: &Raft, cx: &Context) -> bool {
     let members = raft.membership();
-    if let ChangeRequest::Member(change @ MemberChange::Replace { .. }) = change {
+    if let MemberChange::Replace { .. } = change {
         let Ok(Some(Change::Replace { old, id, .. })) = resolve(change, members, cx.links()) else {
             return false;
         };
@@ -426,7 +419,7 @@ fn has_further_step(change: &ChangeRequest, raft: &Raft, cx: &Context) -> bool {
     }
     // During a replacement two members share a name, and a removal by that name is done only once
     // both are gone.
-    let remaining = change.removes().and_then(|name| member_named(members, name));
+    let remaining = removed_member(change).and_then(|name| member_named(members, name));
     remaining.is_some_and(|id| members.is_voter(id))
 }
 
@@ -450,7 +443,7 @@ pub(crate) fn finished(token: Token, raft: &mut Raft, cx: &mut Context) {
 /// outcome.
 pub(crate) fn rejected(
     token: Token,
-    change: ChangeRequest,
+    change: MemberChange,
     reason: Reject,
     view: View<'_>,
     cx: &mut Context,
@@ -524,7 +517,7 @@ mod tests {
         cx.requests.set_in_doubt(Token(2));
         for token in [Token(1), Token(2)] {
             cx.requests.open(token, core::Instant(u64::MAX), false);
-            let change = ChangeRequest::from(MemberChange::Remove { name: "gone".into() });
+            let change = MemberChange::Remove { name: "gone".into() };
             route(token, change.clone(), &mut raft, &mut cx);
             assert!(matches!(cx.requests.stage(token), Some(Stage::AbsenceCheck(_))));
             absence_checked(token, change, &mut raft, &mut cx);

@@ -34,7 +34,7 @@ use crate::{
     input::Input,
     job::Job,
     log_io::store_failed,
-    membership::{Roster, shutdown::Shutdown},
+    membership::{Roster, changes, shutdown::Shutdown},
     peers::supersession,
     repair::{Next, Repair},
     requests::{Operation, Stage},
@@ -260,7 +260,7 @@ impl Replica {
                     | Stage::AbsenceCheck(change)
                     | Stage::ChangeForwarded { change, .. }
                     | Stage::Deferred(Operation::Change(change)),
-                ) if change.removes() == Some(&cx.local.identity.name) => {
+                ) if changes::removed_member(change) == Some(&cx.local.identity.name) => {
                     cx.respond(token, Bytes::new())
                 }
                 Some(Stage::Deferred(_)) => cx.refuse(token, Refused::NotLeader { leader: None }),

@@ -49,7 +49,7 @@ impl Replica {
             Ask::Time if must_forward && !self.raft().is_some_and(Raft::is_leader) => {
                 Some(Operation::Command(Proposal::LOG_TIME))
             }
-            ask => Operation::from_ask(ask, &self.cx.local),
+            ask => Operation::from_ask(ask),
         };
         let Some(operation) = operation else { return self.cx.peers.count_dropped() };
         // These time out with a specific reason, which must reach the client before its deadline.
@@ -541,7 +541,7 @@ impl Replica {
     pub(super) fn resume_invitations(&mut self) {
         for token in self.cx.requests.find(|stage| matches!(stage, Stage::Inviting(_))) {
             if let Some(change) = changes::answered_invitation(token, self.phase.view(), &self.cx) {
-                self.route(token, Operation::Change(change.into()));
+                self.route(token, Operation::Change(change));
             }
         }
     }

@@ -3,11 +3,11 @@
 use std::{collections::VecDeque, mem};
 
 use skiff_core::{Instant, Token};
-use skiff_transport::{Ask, Body, Envelope, Request};
+use skiff_transport::{Ask, Body, Envelope, MemberChange, Request};
 
 use super::{
     Path, Requests,
-    stage::{ChangeRequest, Operation, Stage},
+    stage::{Operation, Stage},
 };
 use crate::{
     error::Refused,
@@ -93,11 +93,11 @@ impl Requests {
         &mut self,
         token: Token,
         link: LinkId,
-        change: ChangeRequest,
+        change: MemberChange,
         now: Instant,
     ) -> Body {
         self.advance(token, Stage::ChangeForwarded { link, change: change.clone() });
-        self.message(token, change.into(), self.hops(token) + 1, now)
+        self.message(token, Ask::Change(change), self.hops(token) + 1, now)
     }
 
     fn message(&self, token: Token, ask: Ask, hops: u32, now: Instant) -> Body {

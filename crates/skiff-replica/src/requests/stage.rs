@@ -7,7 +7,7 @@ use skiff_transport::{Ask, Consistency, MemberChange};
 
 use crate::{
     error::EntryPosition,
-    input::{Call, LocalRequest},
+    input::LocalRequest,
     local::Local,
     sessions::{HoldChange, Proposal},
     types::LinkId,
@@ -31,7 +31,7 @@ pub(crate) enum Operation {
     Transfer(Option<String>),
     /// Report whether an entry was committed.
     CommitStatus(EntryPosition),
-    Change(ChangeRequest),
+    Change(MemberChange),
     Snapshot,
     Backup(BackupRead),
     Status,
@@ -43,41 +43,51 @@ impl Operation {
     #[inline]
     pub(crate) fn from_request(request: LocalRequest, local: &Local) -> Self {
         match request {
-            LocalRequest::Call(call) => Self::from_call(call, local),
-            LocalRequest::OrderedCommand(command) | LocalRequest::IndexedCommand(command) => {
-                Self::Command(Proposal::Command(command))
-            }
+            LocalRequest::Command(command)
+            | LocalRequest::OrderedCommand(command)
+            | LocalRequest::IndexedCommand(command) => Self::Command(Proposal::Command(command)),
+            LocalRequest::Session(ask) => Self::Command(Proposal::Session(ask)),
             LocalRequest::Hold(change) => Self::Command(Proposal::Hold(change)),
-            LocalRequest::Demote(name) => Self::Change(ChangeRequest::Demote { name }),
-        }
-    }
-
-    fn from_call(call: Call, local: &Local) -> Self {
-        match call {
-            Call::Command(command) => Self::Command(Proposal::Command(command)),
-            Call::Session(ask) => Self::Command(Proposal::Session(ask)),
-            Call::Read(consistency) => Self::Read(consistency),
-            Call::Transfer(to) => Self::Transfer(to),
-            Call::Fate(position) => Self::CommitStatus(position),
-            Call::Change(change) => Self::Change(change.into()),
-            Call::Snapshot => Self::Snapshot,
-            Call::Compare => Self::Command(Proposal::Digest),
-            Call::Time => Self::Time,
-            Call::Backup { position, offset, bytes_max } => {
+            LocalRequest::Read(consistency) => Self::Read(consistency),
+            LocalRequest::Transfer(to) => Self::Transfer(to),
+            LocalRequest::Fate(position) => Self::CommitStatus(position),
+            LocalRequest::Change(change) => Self::Change(change),
+            LocalRequest::Snapshot => Self::Snapshot,
+            LocalRequest::Compare => Self::Command(Proposal::Digest),
+            LocalRequest::Time => Self::Time,
+            LocalRequest::Backup { position, offset, bytes_max } => {
                 Self::Backup(BackupRead { position, offset, bytes_max })
             }
-            Call::Leave => {
-                Self::Change(MemberChange::Remove { name: local.identity.name.clone() }.into())
+            LocalRequest::Leave => {
+                Self::Change(MemberChange::Remove { name: local.identity.name.clone() })
             }
         }
     }
 
     /// `None` if this node does not support the request.
-    pub(crate) fn from_ask(ask: Ask, local: &Local) -> Option<Self> {
+    pub(crate) fn from_ask(ask: Ask) -> Option<Self> {
         Some(match ask {
+            Ask::Command(command) | Ask::IndexedCommand(command) => {
+                Self::Command(Proposal::Command(command))
+            }
+            Ask::Session(ask) => Self::Command(Proposal::Session(ask)),
+            Ask::Hold(change) => {
+                Self::Command(Proposal::Hold(Box::new(HoldChange::decode(&change)?)))
+            }
             Ask::Query { query, consistency } => Self::Query { query, consistency },
+            Ask::Transfer { to } => Self::Transfer(to),
+            Ask::Fate { instance, position } => {
+                Self::CommitStatus(EntryPosition::new(InstanceId(instance), position))
+            }
+            Ask::Change(change) => Self::Change(change),
+            Ask::Snapshot => Self::Snapshot,
+            Ask::Compare => Self::Command(Proposal::Digest),
+            Ask::Time => Self::Time,
+            Ask::Backup { position, offset, bytes_max } => {
+                Self::Backup(BackupRead { position, offset, bytes_max })
+            }
             Ask::Status => Self::Status,
-            ask => Self::from_request(LocalRequest::from_ask(ask)?, local),
+            _ => return None,
         })
     }
 
@@ -103,62 +113,6 @@ impl Operation {
     pub(crate) fn into_query(self) -> Option<Bytes> {
         let Self::Query { query, .. } = self else { return None };
         Some(query)
-    }
-}
-
-impl LocalRequest {
-    /// `None` if this node does not support the request, or serves it only for remote callers.
-    #[inline]
-    pub(crate) fn from_ask(ask: Ask) -> Option<Self> {
-        Some(Self::Call(match ask {
-            Ask::IndexedCommand(command) => return Some(Self::IndexedCommand(command)),
-            Ask::Demote { name } => return Some(Self::Demote(name)),
-            Ask::Hold(change) => return Some(Self::Hold(Box::new(HoldChange::decode(&change)?))),
-            Ask::Command(command) => Call::Command(command),
-            Ask::Session(ask) => Call::Session(ask),
-            Ask::Transfer { to } => Call::Transfer(to),
-            Ask::Fate { instance, position } => {
-                Call::Fate(EntryPosition::new(InstanceId(instance), position))
-            }
-            Ask::Snapshot => Call::Snapshot,
-            Ask::Compare => Call::Compare,
-            Ask::Time => Call::Time,
-            Ask::Backup { position, offset, bytes_max } => {
-                Call::Backup { position, offset, bytes_max }
-            }
-            Ask::Change(change) => Call::Change(change),
-            _ => return None,
-        }))
-    }
-}
-
-/// A membership change. [`MemberChange`] is exhaustive, so it cannot name a demotion.
-#[derive(Clone, Debug)]
-pub(crate) enum ChangeRequest {
-    Member(MemberChange),
-    Demote { name: String },
-}
-
-impl ChangeRequest {
-    /// The name of the member to remove, if this is a removal.
-    pub(crate) fn removes(&self) -> Option<&str> {
-        let Self::Member(MemberChange::Remove { name }) = self else { return None };
-        Some(name)
-    }
-}
-
-impl From<MemberChange> for ChangeRequest {
-    fn from(change: MemberChange) -> Self {
-        Self::Member(change)
-    }
-}
-
-impl From<ChangeRequest> for Ask {
-    fn from(request: ChangeRequest) -> Self {
-        match request {
-            ChangeRequest::Member(change) => Self::Change(change),
-            ChangeRequest::Demote { name } => Self::Demote { name },
-        }
     }
 }
 
@@ -198,12 +152,12 @@ pub(crate) enum Stage {
     /// A membership change that was sent to the leader.
     ChangeForwarded {
         link: LinkId,
-        change: ChangeRequest,
+        change: MemberChange,
     },
     /// A membership change that waits for a node to answer at its address.
     Inviting(MemberChange),
     /// A membership change in the core.
-    Changing(ChangeRequest),
+    Changing(MemberChange),
     /// A command in the log. A session's command may be there twice, but is applied at most once.
     Appended {
         position: Position,
@@ -218,7 +172,7 @@ pub(crate) enum Stage {
     /// The replica's own read, which confirms that this peer was removed.
     RemovalCheck(NodeId),
     /// A removal that names no member, and waits for the read which confirms that.
-    AbsenceCheck(ChangeRequest),
+    AbsenceCheck(MemberChange),
     /// A comparison that waits for the members' digests at `index`.
     Comparing {
         index: Index,

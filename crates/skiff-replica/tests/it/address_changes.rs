@@ -1,6 +1,6 @@
 //! Several members restart at new addresses at once, without knowing each other's new address.
 
-use skiff_replica::{Call, MemberChange};
+use skiff_replica::{LocalRequest, MemberChange};
 use skiff_transport::{Body, Standing};
 
 use crate::world::{Answer, SECOND, Spec, World, stranger::Stranger};
@@ -75,8 +75,11 @@ fn unmoved_node_relays_addresses_of_members_it_does_not_know() {
         let name = old.to_owned();
         let address = format!("{new}:1");
         let leader = world.elect_among(|_| true);
-        let call =
-            world.call(&leader, Call::Change(MemberChange::Replace { name, address }), 30 * SECOND);
+        let call = world.call(
+            &leader,
+            LocalRequest::Change(MemberChange::Replace { name, address }),
+            30 * SECOND,
+        );
         assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         world.run(SECOND);
         world.crash(old);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Event, Index, Input, NoSnapshot, Position, SnapshotError, TakenSnapshot,
+    Event, Index, Input, LocalRequest, NoSnapshot, Position, SnapshotError, TakenSnapshot,
     transport::{Body, Got, Joins, Offer, Progress, wire},
 };
 
@@ -25,7 +25,7 @@ fn refused(world: &mut World, call: &CallId) -> SnapshotError {
 }
 
 fn take(world: &mut World, name: &str) -> TakenSnapshot {
-    let call = world.call(name, Call::Snapshot, TIMEOUT);
+    let call = world.call(name, LocalRequest::Snapshot, TIMEOUT);
     TakenSnapshot::decode(&reply(world, &call)).expect("it says what was taken")
 }
 
@@ -41,8 +41,8 @@ fn begin(world: &mut World, name: &str) -> Offer {
     *offer
 }
 
-const fn chunk(position: Option<Position>, offset: u64, bytes_max: u32) -> Call {
-    Call::Backup { position, offset, bytes_max }
+const fn chunk(position: Option<Position>, offset: u64, bytes_max: u32) -> LocalRequest {
+    LocalRequest::Backup { position, offset, bytes_max }
 }
 
 fn core(world: &World, name: &str) -> skiff_core::Status {
@@ -80,16 +80,17 @@ fn concurrent_snapshot_requests_are_coalesced_and_cover_applied_entries() {
     world.spec("a").disk = 50 * MS;
     let leader = world.elect();
     command(&mut world, &leader, 1);
-    let calls: Vec<CallId> = (0..3).map(|_| world.call(&leader, Call::Snapshot, TIMEOUT)).collect();
+    let calls: Vec<CallId> =
+        (0..3).map(|_| world.call(&leader, LocalRequest::Snapshot, TIMEOUT)).collect();
     let same: Vec<Bytes> = calls.iter().map(|call| reply(&mut world, call)).collect();
     assert!(same.iter().all(|one| *one == same[0]), "they are told of one");
     assert_eq!(snapshots_begun(&world, &leader), 1);
 
     // An entry is applied during the first snapshot, so the second request gets a later snapshot.
-    let first = world.call(&leader, Call::Snapshot, TIMEOUT);
+    let first = world.call(&leader, LocalRequest::Snapshot, TIMEOUT);
     command(&mut world, &leader, 2);
     let applied = applied(&world, &leader);
-    let second = world.call(&leader, Call::Snapshot, TIMEOUT);
+    let second = world.call(&leader, LocalRequest::Snapshot, TIMEOUT);
     reply(&mut world, &first);
     let second =
         TakenSnapshot::decode(&reply(&mut world, &second)).expect("it says what was taken");
@@ -101,7 +102,7 @@ fn non_member_rejects_snapshot_and_backup_requests() {
     let mut world = World::new();
     world.add("a", Spec::peers(&["a", "b"]));
     world.run(10 * MS);
-    for call in [Call::Snapshot, chunk(None, 0, 0)] {
+    for call in [LocalRequest::Snapshot, chunk(None, 0, 0)] {
         let call = world.call("a", call, TIMEOUT);
         let error = refused(&mut world, &call);
         let SnapshotError::Refused { why: NoSnapshot::NotMember, .. } = error else {
@@ -254,7 +255,7 @@ fn snapshot_file_is_retained_while_a_backup_reads_it() {
     command(&mut world, &leader, 2);
     take(&mut world, &leader);
     command(&mut world, &leader, 3);
-    let later = world.call(&leader, Call::Snapshot, 40 * SECOND);
+    let later = world.call(&leader, LocalRequest::Snapshot, 40 * SECOND);
     for _ in 0..5 {
         world.run(2 * SECOND);
         assert!(matches!(ask(&mut world), Answer::Encoded(_)));
@@ -282,7 +283,7 @@ fn request_two_snapshots(world: &mut World, name: &str) {
     for _ in 0..2 {
         command(world, &leader, 1);
         world.run(SECOND);
-        world.call(name, Call::Snapshot, 40 * SECOND);
+        world.call(name, LocalRequest::Snapshot, 40 * SECOND);
         world.run(SECOND);
     }
 }

@@ -1,7 +1,7 @@
 //! The members compare their state machines, and a node whose state has diverged stops.
 
 use skiff_replica::{
-    Call, Comparison, Encoded, Event, Index, Input, Outcome, Refused, ReplicaError, StartError,
+    Comparison, Encoded, Event, Index, Input, LocalRequest, Refused, ReplicaError, StartError,
 };
 use skiff_transport::Body;
 
@@ -11,7 +11,7 @@ use crate::world::{
 };
 
 fn compare(world: &mut World, name: &str) -> CallId {
-    world.call(name, Call::Compare, TIMEOUT)
+    world.call(name, LocalRequest::Compare, TIMEOUT)
 }
 
 fn found(world: &mut World, call: &CallId) -> Comparison {
@@ -182,7 +182,7 @@ fn lagging_node_detects_divergence_after_catching_up_under_a_new_leader() {
     let all = found(&mut world, &call);
     assert_eq!((all.equal.len(), &all.silent), (2, &vec![sick.clone()]));
     assert!(world.is_running(&sick));
-    let call = world.call(&leader, Call::Transfer(None), TIMEOUT);
+    let call = world.call(&leader, LocalRequest::Transfer(None), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     for other in ["a", "b", "c"].iter().filter(|name| **name != sick) {
         world.heal(&sick, other);

@@ -1,7 +1,9 @@
 //! Peers and clients that use a member's node ID.
 
 use skiff_core::{Append, Entry, LogTime, Membership, Message, Node, NodeId, Payload, Round};
-use skiff_replica::{Call, Comparison, Encoded, Event, Index, Position, Refusal, Standing, Term};
+use skiff_replica::{
+    Comparison, Encoded, Event, Index, LocalRequest, Position, Refusal, Standing, Term,
+};
 use skiff_transport::{self as wire, Body, Digest};
 
 use crate::world::{Answer, MS, SECOND, Spec, TIMEOUT, World, followers, stranger::Stranger};
@@ -113,7 +115,7 @@ fn client_handshake_cannot_impersonate_a_member() {
     let mut world = World::of_three();
     let leader = world.elect();
     world.run(2 * SECOND);
-    let call = world.call(&leader, Call::Compare, TIMEOUT);
+    let call = world.call(&leader, LocalRequest::Compare, TIMEOUT);
     let Answer::Encoded(found) = world.wait(&call) else { panic!("no comparison") };
     let next = Comparison::decode(&found).unwrap().index.next();
     for member in followers(&world, &leader) {
@@ -123,7 +125,7 @@ fn client_handshake_cannot_impersonate_a_member() {
         let link = client.meets(&mut world, &leader);
         assert!(!world.was_closed(&leader, link));
     }
-    let call = world.call(&leader, Call::Compare, TIMEOUT);
+    let call = world.call(&leader, LocalRequest::Compare, TIMEOUT);
     let Answer::Encoded(found) = world.wait(&call) else { panic!("no comparison") };
     let found = Comparison::decode(&found).unwrap();
     assert!(found.index == next && found.is_equal(), "{found:?}");

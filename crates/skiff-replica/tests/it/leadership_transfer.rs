@@ -2,8 +2,8 @@
 
 use skiff_core::{NodeId, TransferFailure};
 use skiff_replica::{
-    Call, CommandError, CommitStatus, EntryPosition, Event, Index, Input, InstanceId, Outcome,
-    State, Term, TransferError,
+    CommandError, CommitStatus, EntryPosition, Event, Index, Input, InstanceId, LocalRequest,
+    Outcome, State, Term, TransferError,
     storage::DiskSpace,
     transport::{Answer as WireAnswer, Ask, Body, Envelope, Hello, Request, Standing},
 };
@@ -13,7 +13,7 @@ use crate::world::{
 };
 
 fn transfer(world: &mut World, name: &str, to: Option<&str>) -> CallId {
-    world.call(name, Call::Transfer(to.map(str::to_owned)), TIMEOUT)
+    world.call(name, LocalRequest::Transfer(to.map(str::to_owned)), TIMEOUT)
 }
 
 fn not_transferred(world: &mut World, call: &CallId) -> TransferError {
@@ -28,7 +28,7 @@ fn assert_done(world: &mut World, call: &CallId) {
 }
 
 fn commit_status(world: &mut World, name: &str, position: EntryPosition) -> CommitStatus {
-    let call = world.call(name, Call::Fate(position), TIMEOUT);
+    let call = world.call(name, LocalRequest::Fate(position), TIMEOUT);
     match world.wait(&call) {
         Answer::Encoded(word) => String::from_utf8_lossy(&word).parse().expect("a fate"),
         other => panic!("{other:?}"),

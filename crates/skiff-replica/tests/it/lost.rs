@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skiff_replica::{Call, Event, MemberChange, ReplicaError, Standing, StartError};
+use skiff_replica::{Event, LocalRequest, MemberChange, ReplicaError, Standing, StartError};
 use skiff_transport::{self as wire, Body};
 
 use crate::world::{
@@ -199,7 +199,7 @@ fn node_with_lost_data_rejoins_after_all_its_peers_were_replaced() {
         let at = world.elect_among(|_| true);
         let name = old.clone();
         let address = format!("{new}:1");
-        let change = Call::Change(MemberChange::Replace { name, address });
+        let change = LocalRequest::Change(MemberChange::Replace { name, address });
         let call = world.call(&at, change, GONE);
         assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         world.until("it knows", |world| world.status(old).standing == Standing::Removed);
@@ -218,7 +218,7 @@ fn removed_node_with_lost_data_does_not_rejoin_automatically() {
     let leader = world.elect();
     let lost = followers(&world, &leader)[0].clone();
     world.lose(&lost);
-    let change = Call::Change(MemberChange::Remove { name: lost.clone() });
+    let change = LocalRequest::Change(MemberChange::Remove { name: lost.clone() });
     let call = world.call(&leader, change, GONE);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     world.start(&lost);

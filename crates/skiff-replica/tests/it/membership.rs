@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use skiff_core::NodeId;
 use skiff_replica::{
-    Call, ChangeError, ChangeRejection, Event, MemberChange, ReplicaError, Standing, StartError,
-    State,
+    ChangeError, ChangeRejection, Event, LocalRequest, MemberChange, ReplicaError, Standing,
+    StartError, State,
 };
 
 use crate::world::{self, Answer, MS, SECOND, Spec, TIMEOUT, World, followers};
@@ -12,28 +12,31 @@ use crate::world::{self, Answer, MS, SECOND, Spec, TIMEOUT, World, followers};
 /// Longer than a membership change takes if it waits for no node.
 const LONG: u64 = 30 * SECOND;
 
-fn add_voter(address: &str) -> Call {
-    Call::Change(MemberChange::AddVoter { address: address.to_owned() })
+fn add_voter(address: &str) -> LocalRequest {
+    LocalRequest::Change(MemberChange::AddVoter { address: address.to_owned() })
 }
 
-fn add_learner(address: &str) -> Call {
-    Call::Change(MemberChange::AddLearner { address: address.to_owned() })
+fn add_learner(address: &str) -> LocalRequest {
+    LocalRequest::Change(MemberChange::AddLearner { address: address.to_owned() })
 }
 
-fn remove(name: &str) -> Call {
-    Call::Change(MemberChange::Remove { name: name.to_owned() })
+fn remove(name: &str) -> LocalRequest {
+    LocalRequest::Change(MemberChange::Remove { name: name.to_owned() })
 }
 
-fn replace(name: &str, address: &str) -> Call {
-    Call::Change(MemberChange::Replace { name: name.to_owned(), address: address.to_owned() })
+fn replace(name: &str, address: &str) -> LocalRequest {
+    LocalRequest::Change(MemberChange::Replace {
+        name: name.to_owned(),
+        address: address.to_owned(),
+    })
 }
 
-fn change(world: &mut World, at: &str, call: Call) {
+fn change(world: &mut World, at: &str, call: LocalRequest) {
     let call = world.call(at, call, LONG);
     assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 }
 
-fn change_error(world: &mut World, at: &str, call: Call) -> ChangeError {
+fn change_error(world: &mut World, at: &str, call: LocalRequest) -> ChangeError {
     let call = world.call(at, call, LONG);
     match world.wait(&call) {
         Answer::Refused(refused) => refused.into(),
@@ -172,7 +175,7 @@ fn a_leader_leaves() {
     let mut world = World::of_three();
     let leader = world.elect();
     done(&mut world, 1);
-    change(&mut world, &leader, Call::Leave);
+    change(&mut world, &leader, LocalRequest::Leave);
     world.until("it knows", |world| world.status(&leader).standing == Standing::Removed);
     world.until("another leads", |world| world.leader().is_some_and(|one| one != leader));
     let next = world.leader().unwrap();
@@ -186,7 +189,7 @@ fn a_follower_leaves() {
     let mut world = World::of_three();
     let leader = world.elect();
     let follower = followers(&world, &leader)[0].clone();
-    change(&mut world, &follower, Call::Leave);
+    change(&mut world, &follower, LocalRequest::Leave);
     world.until("it knows", |world| world.status(&follower).standing == Standing::Removed);
     done_at(&mut world, &leader);
 }
@@ -239,7 +242,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     assert!(matches!(refused, Answer::Refused(_)), "{refused:?}");
 
     let mut world = alone();
-    let error = change_error(&mut world, "a", Call::Leave);
+    let error = change_error(&mut world, "a", LocalRequest::Leave);
     assert_eq!(why(&error), ChangeRejection::LastVoter);
 }
 
@@ -247,7 +250,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
 #[test]
 fn an_empty_address_is_refused_at_once_and_admits_no_node() {
     let mut world = alone();
-    let mut waiting = world::stranger::Stranger::new(5, "x");
+    let waiting = world::stranger::Stranger::new(5, "x");
     waiting.meets(&mut world, "a");
     for request in [add_voter(""), add_learner(""), replace("a", "")] {
         let call = world.call("a", request, LONG);
@@ -462,7 +465,7 @@ fn membership_change_succeeds_despite_a_lost_response() {
                 1 => add_learner("x:1"),
                 2 => add_voter("x:1"),
                 3 => replace(gone, "x:1"),
-                _ => Call::Leave,
+                _ => LocalRequest::Leave,
             };
             let call = world.call(asked, wanted, LONG);
             world.run(after * 500_000);
@@ -619,7 +622,7 @@ fn a_learner_that_lacks_its_initial_state_can_be_given_a_promotion() {
     learner.meets(&mut world, "a");
     world.run(SECOND / 10);
     let promotion = MemberChange::AddVoter { address: "x:9".into() };
-    let call = world.call("a", Call::Change(promotion), LONG);
+    let call = world.call("a", LocalRequest::Change(promotion), LONG);
     world.run(SECOND / 10);
     assert_eq!(world.answer(&call), None, "the request waits for the learner");
     let members = world.status("a").core.unwrap().membership;

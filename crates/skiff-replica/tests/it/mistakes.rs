@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use skiff_core::{Append, Entry, Index, LogTime, Message, Payload, Position, Round, Term};
 use skiff_replica::{
-    Admission, Call, Consistency, Event, MemberChange, Outcome, Refused, ReplicaError, Standing,
-    Waiting,
+    Admission, Consistency, Event, LocalRequest, MemberChange, Outcome, Refused, ReplicaError,
+    Standing, Waiting,
 };
 use skiff_transport::{self as wire, Body};
 
@@ -73,7 +73,11 @@ fn a_removal_leaves_no_outcome_unknown() {
         let mut world = three_forwarding();
         let leader = world.elect();
         let removed = if is_leader { leader.clone() } else { followers(&world, &leader).remove(0) };
-        world.call(&leader, Call::Change(MemberChange::Remove { name: removed.clone() }), SECOND);
+        world.call(
+            &leader,
+            LocalRequest::Change(MemberChange::Remove { name: removed.clone() }),
+            SECOND,
+        );
         let mut calls = Vec::new();
         while world.status(&removed).standing != Standing::Removed {
             for name in world.names() {
@@ -185,7 +189,7 @@ fn an_invitation_only_cluster_admits_invited_nodes_and_repairs_members() {
     assert_eq!(members(&world, &leader), ["a", "b", "c"]);
     assert!(waits(&world, "d").contains("skiff member add d:1"), "{}", waits(&world, "d"));
     let invitation = MemberChange::AddVoter { address: "d:1".to_owned() };
-    let call = world.call(&leader, Call::Change(invitation), 10 * SECOND);
+    let call = world.call(&leader, LocalRequest::Change(invitation), 10 * SECOND);
     assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 
     world.crash("d");
@@ -224,7 +228,7 @@ fn a_second_replacement_supersedes_the_first() {
     for (new, disk) in [("x", 3 * SECOND), ("y", 0)] {
         world.add(new, Spec { disk, ..Spec::default() });
         let change = MemberChange::Replace { name: old.clone(), address: format!("{new}:1") };
-        let call = world.call(&leader, Call::Change(change), 2 * SECOND);
+        let call = world.call(&leader, LocalRequest::Change(change), 2 * SECOND);
         assert_eq!(matches!(world.wait(&call), Answer::Encoded(_)), new == "y");
     }
     world.spec("x").disk = 0;
@@ -237,7 +241,7 @@ fn a_second_replacement_supersedes_the_first() {
 fn a_local_command_that_does_not_decode_is_refused() {
     let mut world = World::of_three();
     let leader = world.elect();
-    let call = world.call(&leader, Call::Command(Bytes::from_static(b"\xa1x")), SECOND);
+    let call = world.call(&leader, LocalRequest::Command(Bytes::from_static(b"\xa1x")), SECOND);
     let answer = world.wait(&call);
     assert!(
         matches!(
@@ -257,11 +261,11 @@ fn a_restarted_node_answers_locally_only_after_replay() {
     world.run(SECOND);
     ["a", "b", "c"].into_iter().for_each(|name| world.crash(name));
     world.start("a");
-    for call in [Call::Read(Consistency::Local), Call::Snapshot] {
+    for call in [LocalRequest::Read(Consistency::Local), LocalRequest::Snapshot] {
         let call = world.call("a", call, SECOND);
         assert_eq!(world.wait(&call), Answer::Refused(Refused::NotReplayed));
     }
-    let read = world.call("a", Call::Read(Consistency::Local), 10 * SECOND);
+    let read = world.call("a", LocalRequest::Read(Consistency::Local), 10 * SECOND);
     world.start("b");
     assert!(matches!(world.wait(&read), Answer::Read(7, _)));
 }
@@ -276,7 +280,7 @@ fn replay_ends_when_a_later_leader_drops_the_end_of_the_log() {
     world.crash(&old);
     followers(&world, &old).iter().for_each(|other| world.heal(&old, other));
     world.start(&old);
-    let read = world.call(&old, Call::Read(Consistency::Local), 10 * SECOND);
+    let read = world.call(&old, LocalRequest::Read(Consistency::Local), 10 * SECOND);
     assert!(matches!(world.wait(&read), Answer::Read(0, _)));
 }
 

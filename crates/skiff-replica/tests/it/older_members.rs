@@ -1,10 +1,13 @@
 //! Clusters that a release before 0.1.3 has run: its nodes are refused, and a member that has not
 //! returned since the upgrade keeps its recorded feature level.
 
-use skiff_replica::{CommandError, Event, HoldChange, MIN_PEER_LEVEL, Refusal};
-use skiff_transport::Ask;
+use skiff_replica::{
+    CommandError, Event, HoldChange, LocalRequest, MIN_PEER_LEVEL, MemberChange, Refusal,
+};
 
-use crate::world::{Answer, SECOND, Spec, World, old_cluster, refused, upgraded_without_c};
+use crate::world::{
+    Answer, SECOND, Spec, TIMEOUT, World, old_cluster, refused, upgraded_without_c,
+};
 
 fn add(world: &mut World, name: &str, by: i64) -> Answer {
     let call = world.command(name, by);
@@ -57,10 +60,10 @@ fn an_old_node_cannot_join_although_the_level_in_use_allows_it() {
 
 #[test]
 fn feed_holds_wait_for_a_member_that_has_not_returned() {
-    let hold = || Ask::Hold(HoldChange::Release("outbox".into()).encode());
+    let hold = || LocalRequest::Hold(Box::new(HoldChange::Release("outbox".into())));
     let mut world = upgraded_without_c(4);
     for name in ["a", "b"] {
-        let call = world.ask(name, hold());
+        let call = world.call(name, hold(), TIMEOUT);
         let error = refused(&mut world, &call);
         assert!(matches!(error, CommandError::UpgradeRequired { .. }), "{error:?}");
         assert!(error.to_string().contains("member `c`"), "{error}");
@@ -70,14 +73,15 @@ fn feed_holds_wait_for_a_member_that_has_not_returned() {
     world.upgrade("c");
     world.elect();
     world.run(SECOND);
-    let call = world.ask("a", hold());
+    let call = world.call("a", hold(), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
 }
 
 #[test]
 fn a_member_that_has_not_returned_can_be_demoted() {
     let mut world = upgraded_without_c(2);
-    let call = world.ask("a", Ask::Demote { name: "c".into() });
+    let demote = MemberChange::Demote { name: "c".into() };
+    let call = world.call("a", LocalRequest::Change(demote), TIMEOUT);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     assert_eq!(add(&mut world, "a", 5), Answer::Response(5));
     world.upgrade("c");

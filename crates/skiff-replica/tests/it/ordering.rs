@@ -1,7 +1,7 @@
 //! Ordered commands that succeed take effect in the order of their submission.
 
 use bytes::Bytes;
-use skiff_replica::{Call, Encoded, Outcome, Policy};
+use skiff_replica::{Encoded, LocalRequest, Outcome, Policy};
 
 use crate::world::{
     Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, machine::Counter, refused,
@@ -72,7 +72,7 @@ fn commands_wait_behind_a_raise_of_the_feature_level() {
     for is_forwarded in [false, true] {
         let (mut world, leader, others) = three();
         // A comparison raises the level to 2. The raise to 3 must wait until that is committed.
-        world.call(&leader, Call::Compare, TIMEOUT);
+        world.call(&leader, LocalRequest::Compare, TIMEOUT);
         let node = if is_forwarded { &others[0] } else { &leader };
         let calls = [plain(1), extended(2), plain(3)].map(|command| world.submit(node, command));
         assert_eq!(succeeded(&mut world, &calls), [1, 2, 3]);
@@ -88,7 +88,7 @@ fn order_holds_on_every_node_during_a_transfer() {
         let mut calls = Vec::new();
         for number in 1..=60 {
             if number == 10 {
-                world.call(&leader, Call::Transfer(Some(others[0].clone())), TIMEOUT);
+                world.call(&leader, LocalRequest::Transfer(Some(others[0].clone())), TIMEOUT);
             }
             calls.push(world.submit(node, plain(number)));
             world.run(MS / 3);

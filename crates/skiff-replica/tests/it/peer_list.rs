@@ -1,7 +1,7 @@
 //! The warning about a peer list that differs from the stored membership.
 
 use bytes::Bytes;
-use skiff_replica::{Call, Event, MemberChange};
+use skiff_replica::{Event, LocalRequest, MemberChange};
 
 use crate::world::{Answer, SECOND, Spec, World};
 
@@ -14,7 +14,7 @@ fn warnings(world: &World, name: &str) -> Vec<String> {
 }
 
 fn change(world: &mut World, change: MemberChange) {
-    let call = world.call("a", Call::Change(change), 30 * SECOND);
+    let call = world.call("a", LocalRequest::Change(change), 30 * SECOND);
     assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
 }
 

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use skiff_core::NodeId;
-use skiff_replica::{Call, Event, Index, InstanceId, MemberChange, Refusal, Standing, Term};
+use skiff_replica::{
+    Event, Index, InstanceId, LocalRequest, MemberChange, Refusal, Standing, Term,
+};
 use skiff_transport::{self as wire, Body, Joins, Listed};
 
 use crate::world::{self, Answer, MS, SECOND, Spec, World, stranger::Stranger};
@@ -345,7 +347,7 @@ fn node_removed_while_joining_learns_of_its_removal() {
     ["a", "b", "c"].iter().for_each(|other| world.cut(other, "d"));
     let core = world.status("d").core.expect("a member");
     assert!(!core.membership.contains(world.status("d").node), "it knows too much");
-    let removal = Call::Change(MemberChange::Remove { name: "d".into() });
+    let removal = LocalRequest::Change(MemberChange::Remove { name: "d".into() });
     let call = world.call(&leader, removal, 30 * SECOND);
     assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
     ["a", "b", "c"].iter().for_each(|other| world.heal(other, "d"));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use skiff_core::{Membership, NodeId};
-use skiff_replica::{Call, MemberChange, State};
+use skiff_replica::{LocalRequest, MemberChange, State};
 use skiff_transport::{Body, Joins, Standing};
 
 use crate::world::{Answer, CallId, MS, SECOND, Spec, World, followers, stranger::Stranger};
@@ -98,7 +98,7 @@ fn returning_voter_is_not_replaced() {
 fn removing_a_member_also_removes_its_pending_replacement() {
     let mut world = World::of_three();
     let (leader, member, _) = with_an_heir(&mut world);
-    let removal = Call::Change(MemberChange::Remove { name: member.clone() });
+    let removal = LocalRequest::Change(MemberChange::Remove { name: member.clone() });
     let call = world.call(&leader, removal, 30 * SECOND);
     assert_eq!(world.wait(&call), Answer::Encoded(Bytes::new()));
     let left = members(&world, &leader);
@@ -112,7 +112,7 @@ fn replaced(world: &mut World, leader: &str) -> (String, String, CallId) {
     world.crash(&old);
     world.add("x", Spec { name: Some(old.clone()), ..Spec::default() });
     let change = MemberChange::Replace { name: old.clone(), address: "x:1".to_owned() };
-    let call = world.call(leader, Call::Change(change), 30 * SECOND);
+    let call = world.call(leader, LocalRequest::Change(change), 30 * SECOND);
     (old, other, call)
 }
 
@@ -177,7 +177,7 @@ fn stale_leader_does_not_report_an_unknown_member_as_removed() {
 
 fn replace(world: &mut World, through: &str, name: &str, address: &str) -> CallId {
     let change = MemberChange::Replace { name: name.to_owned(), address: address.to_owned() };
-    world.call(through, Call::Change(change), 5 * SECOND)
+    world.call(through, LocalRequest::Change(change), 5 * SECOND)
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn replacement_under_the_same_name_can_be_repeated_at_every_step() {
         assert_eq!(world.wait(&first), Answer::Encoded(Bytes::new()));
 
         world.run(SECOND);
-        let transfer = world.call(&leader, Call::Transfer(Some(old.clone())), 5 * SECOND);
+        let transfer = world.call(&leader, LocalRequest::Transfer(Some(old.clone())), 5 * SECOND);
         assert_eq!(world.wait(&transfer), Answer::Encoded(Bytes::new()));
         let retry = replace(&mut world, "x", &old, "x:1");
         assert_eq!(world.wait(&retry), Answer::Encoded(Bytes::new()), "the new member leads");

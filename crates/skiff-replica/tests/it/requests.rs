@@ -1,7 +1,7 @@
 //! Each request gets one timely answer, which states what is known about its outcome.
 
 use skiff_replica::{
-    Call, CommandError, Consistency, Input, Outcome, Refused, ReplicaError, State,
+    CommandError, Consistency, Input, LocalRequest, Outcome, Refused, ReplicaError, State,
 };
 
 use crate::world::{
@@ -250,7 +250,7 @@ fn limit_errors_report_their_values() {
     let leader = world.elect();
     let follower = followers(&world, &leader).remove(0);
     for name in [&leader, &follower] {
-        let call = world.call(name, Call::Command(bytes("12345")), TIMEOUT);
+        let call = world.call(name, LocalRequest::Command(bytes("12345")), TIMEOUT);
         let error = refused(&mut world, &call);
         assert_eq!(error, CommandError::TooLarge { size: 5, limit: 4 });
     }
@@ -358,12 +358,4 @@ fn slow_state_machine_times_out_requests_but_causes_no_election() {
     }
     world.run(10 * SECOND);
     assert_eq!(world.status(&leader).term, term);
-}
-
-#[test]
-fn local_ask_without_an_equivalent_request_is_unsupported() {
-    let mut world = World::of_three();
-    let leader = world.elect();
-    let call = world.ask(&leader, skiff_transport::Ask::Status);
-    assert!(matches!(world.wait(&call), Answer::Refused(Refused::Unsupported { .. })));
 }

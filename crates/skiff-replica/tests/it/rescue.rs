@@ -1,7 +1,9 @@
 //! A node that learns of corrupt or displaced data saves its state, and compacts nothing until
 //! then.
 
-use skiff_replica::{Call, DataFault, Event, Index, Input, Policy, Replica, storage::SnapshotMeta};
+use skiff_replica::{
+    DataFault, Event, Index, Input, LocalRequest, Policy, Replica, storage::SnapshotMeta,
+};
 
 use crate::world::{Answer, MS, SECOND, Spec, World, followers};
 
@@ -198,7 +200,9 @@ fn a_replica_that_stops_while_unsaved_describes_the_missing_snapshot() {
 #[test]
 fn a_backup_of_an_older_snapshot_does_not_delay_the_rescue() {
     let mut world = alone(Spec::default());
-    for call in [Call::Backup { position: None, offset: 0, bytes_max: 0 }, Call::Snapshot] {
+    for call in
+        [LocalRequest::Backup { position: None, offset: 0, bytes_max: 0 }, LocalRequest::Snapshot]
+    {
         let call = world.call("a", call, SECOND);
         assert!(matches!(world.wait(&call), Answer::Encoded(_)));
         add(&mut world, "a", 1);

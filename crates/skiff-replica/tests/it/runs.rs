@@ -4,7 +4,7 @@ use std::iter;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Policy, Token,
+    CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Policy, Token,
     storage::DiskSpace,
 };
 
@@ -17,13 +17,20 @@ struct Case {
     /// Whether padded commands count as decodable.
     padded: bool,
     /// An input just before the commands.
-    before: Option<Input>,
+    before: Option<Before>,
     /// The bytes and the timeout of command number `COUNT / 2`.
     odd: (Bytes, u64),
 }
 
 fn padded(padding: usize) -> Bytes {
     [&1_i64.encode().unwrap()[..], &vec![0; padding]].concat().into()
+}
+
+/// What the leader receives before the commands.
+#[derive(Clone)]
+enum Before {
+    Input(Input),
+    Request(LocalRequest),
 }
 
 /// Gives the commands to a leader that receives no replies. Returns whether they were appended
@@ -41,7 +48,13 @@ fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
     world.run(SECOND);
     let now = world.now;
     let replica = &mut world.node_mut(&leader).running.as_mut().unwrap().replica;
-    case.before.iter().for_each(|input| replica.step(now, input.clone()));
+    match case.before.clone() {
+        Some(Before::Input(input)) => replica.step(now, input),
+        Some(Before::Request(request)) => {
+            replica.request(now, Token(1), request, Instant(u64::MAX))
+        }
+        None => {}
+    }
 
     let mut run = Vec::new();
     for number in 0..COUNT {
@@ -79,12 +92,9 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
             step: 16 << 20,
             log: 0,
         };
-        after(Input::Room { room: Some(space) })
+        after(Before::Input(Input::Room { room: Some(space) }))
     };
-    let transfer = |to: &str| {
-        let call = Call::Transfer(Some(to.to_owned()));
-        after(Input::Call { token: Token(1), call, deadline: Instant(u64::MAX) })
-    };
+    let transfer = |to: &str| after(Before::Request(LocalRequest::Transfer(Some(to.to_owned()))));
     let is_appended = |name, case| {
         let (is_appended, run) = outcomes(&case, true);
         let (_, single) = outcomes(&case, false);
@@ -101,7 +111,7 @@ fn a_run_is_appended_only_if_each_of_its_commands_would_be() {
         ("across the quota", Case { quota: Some(1 << 19), ..usual() }, false),
         ("above the reserve", free(104 << 20), true),
         ("into the reserve", free((96 << 20) + 10_000), false),
-        ("shutdown", after(Input::Leave), false),
+        ("shutdown", after(Before::Input(Input::Leave)), false),
     ] {
         assert_eq!(is_appended(name, case), expected, "{name}");
     }

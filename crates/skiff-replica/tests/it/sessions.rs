@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use skiff_core::{Entry, Payload, Run};
 use skiff_replica::{
-    Applier, Apply, At, Batch, Call, Checkpoint, Encoded, Event, Index, Limits, MachineError,
-    Opened, Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine, Token,
+    Applier, Apply, At, Batch, Checkpoint, Encoded, Event, Index, Limits, LocalRequest,
+    MachineError, Opened, Refused, SessionAsk, SessionEntry, SessionId, Snapshots, StateMachine,
+    Token,
 };
 
 use crate::{
@@ -255,13 +256,13 @@ fn session_of(answer: Answer) -> u64 {
 }
 
 fn begins(world: &mut World, name: &str, timeout_ms: u64) -> u64 {
-    let call = world.call(name, Call::Session(SessionAsk::Begin { timeout_ms }), TIMEOUT);
+    let call = world.call(name, LocalRequest::Session(SessionAsk::Begin { timeout_ms }), TIMEOUT);
     session_of(world.wait(&call))
 }
 
 fn gives(world: &mut World, name: &str, session: u64, number: u64, by: i64) -> Answer {
     let ask = SessionAsk::Command { session, number, command: bytes(by) };
-    let call = world.call(name, Call::Session(ask), TIMEOUT);
+    let call = world.call(name, LocalRequest::Session(ask), TIMEOUT);
     world.wait(&call)
 }
 
@@ -287,7 +288,7 @@ fn retry_across_failover_once() {
     let session = begins(&mut world, &leader, 60_000);
     world.spec(&leader).machine = SECOND;
     let ask = SessionAsk::Command { session, number: 1, command: bytes(5) };
-    let call = world.call(&leader, Call::Session(ask), TIMEOUT);
+    let call = world.call(&leader, LocalRequest::Session(ask), TIMEOUT);
     let others = followers(&world, &leader);
     world.until("others have it", |world| others.iter().all(|name| world.value(name) == 5));
     assert_eq!(world.answer(&call), None);
@@ -370,7 +371,7 @@ fn no_expiry_without_a_quorum() {
     world.run(60 * SECOND);
     assert_eq!(world.leader(), None);
     world.with_election =
-        Some(Call::Session(SessionAsk::Command { session, number: 2, command: bytes(5) }));
+        Some(LocalRequest::Session(SessionAsk::Command { session, number: 2, command: bytes(5) }));
     pairs.iter().for_each(|(one, other)| world.heal(one, other));
     let leader = world.elect();
     assert!(world.with_election.is_none());
@@ -379,7 +380,7 @@ fn no_expiry_without_a_quorum() {
 
 /// After a long idle period, the leader appends an entry and crashes as soon as a follower has it.
 /// That follower becomes the leader before it knows that the entry is committed.
-fn after_a_pause(world: &mut World, ask: Call) -> (String, CallId) {
+fn after_a_pause(world: &mut World, ask: LocalRequest) -> (String, CallId) {
     let leader = world.elect();
     world.run(100 * SECOND);
     let last = |world: &World, name: &str| world.status(name).core.map(|core| core.last.index);
@@ -397,7 +398,7 @@ fn after_a_pause(world: &mut World, ask: Call) -> (String, CallId) {
 #[test]
 fn new_leaders_clock_resumes_from_its_last_log_entry() {
     let mut world = World::of_three();
-    let begin = Call::Session(SessionAsk::Begin { timeout_ms: 10_000 });
+    let begin = LocalRequest::Session(SessionAsk::Begin { timeout_ms: 10_000 });
     let (leader, _) = after_a_pause(&mut world, begin);
     // The first entry of the new leader's term follows the entry that began the session.
     let session = world.status(&leader).core.expect("a member").last.index.prev().0;
@@ -408,12 +409,12 @@ fn new_leaders_clock_resumes_from_its_last_log_entry() {
 }
 
 fn time(world: &mut World, leader: &str) -> u64 {
-    let call = world.call(leader, Call::Time, TIMEOUT);
+    let call = world.call(leader, LocalRequest::Time, TIMEOUT);
     session_of(world.wait(&call))
 }
 
-fn single(key: u64, until: u64, by: i64) -> Call {
-    Call::Session(SessionAsk::Single { key, until, command: bytes(by) })
+fn single(key: u64, until: u64, by: i64) -> LocalRequest {
+    LocalRequest::Session(SessionAsk::Single { key, until, command: bytes(by) })
 }
 
 /// The leader crashes once a follower has the command, and the client retries at that node. The
@@ -467,7 +468,7 @@ fn session_is_preserved_when_a_follower_forwards_it() {
     let session = begins(&mut world, &leader, 60_000);
     for (number, name) in (1..).zip(world.names()) {
         let ask = SessionAsk::Command { session, number, command: bytes(1) };
-        let call = world.call(&name, Call::Session(ask), TIMEOUT);
+        let call = world.call(&name, LocalRequest::Session(ask), TIMEOUT);
         let sum = i64::try_from(number).expect("small");
         let answer = world.wait(&call);
         // `World` decodes a response that comes from another node.

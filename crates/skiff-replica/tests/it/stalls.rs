@@ -1,6 +1,6 @@
 //! A stalled state machine is reported, and a stalled leader transfers leadership if that helps.
 
-use skiff_replica::{Call, Event, Input};
+use skiff_replica::{Event, Input, LocalRequest};
 
 use crate::world::{Answer, MS, SECOND, Spec, TIMEOUT, World, followers};
 
@@ -114,7 +114,7 @@ fn a_leader_that_is_stuck_in_a_restore_transfers_leadership() {
     others.iter().chain([&leader]).for_each(|name| world.heal(late, name));
     world.run(3 * SECOND);
     assert!(reports(&world, late).is_empty(), "a follower may take long to restore");
-    world.call(&leader, Call::Transfer(Some(late.clone())), TIMEOUT);
+    world.call(&leader, LocalRequest::Transfer(Some(late.clone())), TIMEOUT);
     world.elect_among(|name| name == late);
     world.run(STALL_TIMEOUT + 200 * MS);
     assert_ne!(world.leader().as_ref(), Some(late));

@@ -2,7 +2,7 @@
 
 mod leader_tasks;
 
-use skiff_replica::{Call, Event, Input, MemberChange, storage::DiskSpace};
+use skiff_replica::{Event, Input, LocalRequest, MemberChange, storage::DiskSpace};
 
 use crate::world::{MS, SECOND, Spec, TIMEOUT, World};
 
@@ -14,8 +14,14 @@ const STALL_TIMEOUT: u64 = SECOND;
 /// The events that make `a` seek a successor.
 const CAUSES: [fn(&mut World); 6] = [
     |world| world.input("a", Input::Leave),
-    |world| drop(world.call("a", Call::Transfer(None), TIMEOUT)),
-    |world| drop(world.call("a", Call::Change(MemberChange::Remove { name: "a".into() }), TIMEOUT)),
+    |world| drop(world.call("a", LocalRequest::Transfer(None), TIMEOUT)),
+    |world| {
+        drop(world.call(
+            "a",
+            LocalRequest::Change(MemberChange::Remove { name: "a".into() }),
+            TIMEOUT,
+        ))
+    },
     |world| {
         let space =
             DiskSpace { path: "/data".into(), free: 0, own: 0, total: 1 << 40, log: 0, step: 1 };
@@ -43,7 +49,7 @@ fn cluster(configure: impl Fn(&str, &mut Spec)) -> World {
     world.elect();
     world.run(3 * SECOND);
     let leader = world.elect();
-    world.call(&leader, Call::Transfer(Some("a".into())), TIMEOUT);
+    world.call(&leader, LocalRequest::Transfer(Some("a".into())), TIMEOUT);
     world.run(SECOND);
     assert_eq!(world.elect(), "a");
     world
@@ -107,7 +113,7 @@ fn any_voter_precedes_a_last_resort() {
 fn a_leader_with_a_backlog_transfers_leadership_although_it_makes_progress() {
     let mut world = cluster(|_, _| {});
     burst(&mut world, &[("b", 100)]);
-    world.call("a", Call::Transfer(Some("b".into())), TIMEOUT);
+    world.call("a", LocalRequest::Transfer(Some("b".into())), TIMEOUT);
     world.elect_among(|name| name == "b");
     world.run(STALL_TIMEOUT + 100 * MS);
     assert_ne!(world.leader().unwrap(), "b");

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Applier, Apply, Encoded, Index, LogTime, Malformed, Mark, Position, Raw, Sessions,
+    Applier, Apply, Checkpoint, Encoded, Index, LogTime, Malformed, Position, Raw, Sessions,
     SnapshotWriter, Snapshots, Term, Token,
     core::{Entry, Membership, NodeId, Payload},
     storage::InstanceId,
@@ -158,7 +158,7 @@ impl<M: Snapshots> Instance<M> {
         };
         let apply = Apply { entries: vec![entry], tokens: vec![(index, Token(number))] };
         let mut responses = Vec::new();
-        self.0.apply(&apply, &mut responses).map_err(|error| fails(error.reason))?;
+        self.0.apply(&apply, &mut responses).map_err(|error| fails(error.cause.reason))?;
         let response = responses.pop().map(|(_, response)| response.encode());
         let response = response.transpose().map_err(|error| fails(error.reason))?;
         Ok(response.unwrap_or_default())
@@ -183,8 +183,12 @@ impl<M: Snapshots> Instance<M> {
 
     fn restore(&mut self, number: u64, content: &Bytes) -> Result<(), Finding> {
         let position = Position::new(1, number);
-        let checkpoint =
-            Mark::new(InstanceId::default(), NodeId::default(), position, Membership::default());
+        let checkpoint = Checkpoint::new(
+            InstanceId::default(),
+            NodeId::default(),
+            position,
+            Membership::default(),
+        );
         // A snapshot starts with the session table, which is empty here.
         let content = [&Sessions::default().head()[..], content].concat();
         let restored = self.0.restore(&content, checkpoint);

@@ -17,7 +17,7 @@ mod restore;
 mod session;
 
 use bytes::Bytes;
-use skiff_replica::{Call, CommandError, Input, LocalRequest, Token, core::CommitStatus};
+use skiff_replica::{CommandError, Input, LocalRequest, Token, core::CommitStatus};
 
 pub(crate) use self::attempts::State;
 use self::{
@@ -101,9 +101,9 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster<'_>,
         node: usize,
-        call: impl Into<LocalRequest>,
+        call: LocalRequest,
     ) -> Sent {
-        self.send(cluster, node, call.into(), SECOND, Purpose::Other)
+        self.send(cluster, node, call, SECOND, Purpose::Other)
     }
 
     pub(crate) fn transfer(
@@ -113,12 +113,12 @@ impl Clients {
         to: Successor,
     ) -> Sent {
         let (call, purpose) = changes::transfer(cluster, node, to);
-        self.send(cluster, node, call.into(), SECOND, purpose)
+        self.send(cluster, node, call, SECOND, purpose)
     }
 
     pub(crate) fn snapshot(&mut self, cluster: &mut Cluster<'_>, node: usize) -> Sent {
         let floor = cluster.nodes[node].applied().unwrap_or_default();
-        self.send(cluster, node, Call::Snapshot.into(), ADMIN_TIMEOUT, Purpose::Snapshot { floor })
+        self.send(cluster, node, LocalRequest::Snapshot, ADMIN_TIMEOUT, Purpose::Snapshot { floor })
     }
 
     pub(crate) fn back_up(&mut self, cluster: &mut Cluster<'_>, node: usize, chunk: u32) -> Step {
@@ -237,7 +237,7 @@ impl Clients {
             cx.checkers.responses.submitted(&command);
         }
         let request = match call.request {
-            plan::Request::Command => Call::Command(command.clone()).into(),
+            plan::Request::Command => LocalRequest::Command(command.clone()),
             plan::Request::IndexedCommand => LocalRequest::IndexedCommand(command.clone()),
             plan::Request::OrderedCommand => {
                 let previous = self.commands[node].submit_ordered(self.attempts.all().len());
@@ -245,7 +245,7 @@ impl Clients {
                 cx.coverage.ordered_pipelined += u64::from(is_pipelined);
                 LocalRequest::OrderedCommand(command.clone())
             }
-            _ => Call::Read(reads::consistency(call, cx.checkers.last_committed().index)).into(),
+            _ => LocalRequest::Read(reads::consistency(call, cx.checkers.last_committed().index)),
         };
         let purpose = Purpose::Workload(WorkloadCall { call, command, retry });
         self.send(cluster, node, request, call.timeout, purpose)
@@ -271,7 +271,7 @@ impl Clients {
             let Some(SessionRequest { call, timeout }) = request.clone() else { break };
             if cluster.nodes[node].is_running() {
                 let sent = self.sessions[client].sends(self.attempts.all().len());
-                self.send(cluster, node, call.into(), timeout, Purpose::Session(sent))?;
+                self.send(cluster, node, call, timeout, Purpose::Session(sent))?;
             } else {
                 self.redirect(node, None);
             }
@@ -287,7 +287,7 @@ impl Clients {
         if cluster.cx.is_fault_phase() {
             let (node, call) = self.backups[number].next_request(cluster);
             let purpose = Purpose::Backup(number);
-            if self.send(cluster, node, call.into(), ADMIN_TIMEOUT, purpose)?.is_none() {
+            if self.send(cluster, node, call, ADMIN_TIMEOUT, purpose)?.is_none() {
                 self.backups[number].retry(&mut cluster.cx);
             }
         }
@@ -295,8 +295,8 @@ impl Clients {
     }
 
     fn query_status(&mut self, cluster: &mut Cluster<'_>, node: usize, number: usize) -> Sent {
-        let call = Call::Fate(self.in_doubt.position(number));
-        self.send(cluster, node, call.into(), SECOND, Purpose::CommitStatus(number))
+        let call = LocalRequest::Fate(self.in_doubt.position(number));
+        self.send(cluster, node, call, SECOND, Purpose::CommitStatus(number))
     }
 
     /// Records an attempt and delivers its request, if the node is running.
@@ -314,9 +314,7 @@ impl Clients {
         // The index that a read must see is fixed at its invocation: entries that are committed
         // later are concurrent with the read.
         let read = match request {
-            LocalRequest::Call(Call::Read(level)) => {
-                Some((level, reads::floor(cluster, node, level)))
-            }
+            LocalRequest::Read(level) => Some((level, reads::floor(cluster, node, level))),
             _ => None,
         };
         let number = self.attempts.all().len();

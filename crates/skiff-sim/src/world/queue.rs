@@ -4,8 +4,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, mem};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, CommandMode, FeedTask, Input, Instant, LinkId, LocalCommand, LocalRequest, Token,
-    core::LoadId,
+    CommandMode, FeedTask, Input, Instant, LinkId, LocalCommand, LocalRequest, Token, core::LoadId,
 };
 
 use crate::plan::Restriction;
@@ -85,7 +84,7 @@ impl ProcessEvent {
     /// A local request, in the form in which the real driver passes it to the replica.
     pub(crate) fn request(token: Token, request: LocalRequest, deadline: Instant) -> Self {
         let (command, mode) = match request {
-            LocalRequest::Call(Call::Command(command)) => (command, CommandMode::Plain),
+            LocalRequest::Command(command) => (command, CommandMode::Plain),
             LocalRequest::OrderedCommand(command) => (command, CommandMode::Ordered),
             LocalRequest::IndexedCommand(command) => (command, CommandMode::Indexed),
             request => return Self::Request { token, request: Box::new(request), deadline },

@@ -1,7 +1,7 @@
 //! Formats times, writes, requests and messages for traces.
 
 use skiff_replica::{
-    Call, LocalRequest, Token,
+    LocalRequest, Token,
     core::{AppendOutcome, Message, Write},
     transport::Body,
 };
@@ -35,10 +35,9 @@ pub(super) fn write(write: &Write) -> String {
 
 pub(super) fn request(workload: &dyn AnyWorkload, token: Token, request: &LocalRequest) -> String {
     let text = match request {
-        LocalRequest::Call(Call::Command(it))
+        LocalRequest::Command(it)
         | LocalRequest::IndexedCommand(it)
         | LocalRequest::OrderedCommand(it) => workload.describe(it),
-        LocalRequest::Call(call) => format!("{call:?}"),
         other => format!("{other:?}"),
     };
     let kind = if let LocalRequest::OrderedCommand(_) = request { "ordered " } else { "" };

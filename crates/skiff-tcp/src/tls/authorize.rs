@@ -34,7 +34,6 @@ const fn required_role(ask: &Ask) -> Role {
         // Asking for the time can append an entry.
         Ask::Command(_) | Ask::IndexedCommand(_) | Ask::Session(_) | Ask::Time => Role::Write,
         Ask::Change(_)
-        | Ask::Demote { .. }
         | Ask::Transfer { .. }
         | Ask::StartReplica { .. }
         | Ask::SetDrained(_)

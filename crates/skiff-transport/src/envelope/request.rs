@@ -67,11 +67,6 @@ pub enum Ask {
     Time,
     /// Changes the membership.
     Change(MemberChange),
-    /// Turns a voter into a learner.
-    Demote {
-        /// The member's name.
-        name: String,
-    },
     /// Like [`Command`](Self::Command), but the response starts with the command's log index, as a
     /// little-endian `u64`.
     IndexedCommand(Bytes),
@@ -166,6 +161,11 @@ pub enum MemberChange {
     },
     /// Removes a member.
     Remove {
+        /// The member's name.
+        name: String,
+    },
+    /// Turns a voter into a learner, or cancels a learner's pending promotion.
+    Demote {
         /// The member's name.
         name: String,
     },

@@ -447,7 +447,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
         Some(pb::request::Ask::Command(command)) => Ask::Command(detached(command)),
         Some(pb::request::Ask::Hold(change)) => Ask::Hold(detached(change)),
         Some(pb::request::Ask::IndexedCommand(command)) => Ask::IndexedCommand(detached(command)),
-        Some(pb::request::Ask::Demote(name)) => Ask::Demote { name },
+        Some(pb::request::Ask::Demote(name)) => Ask::Change(MemberChange::Demote { name }),
         Some(pb::request::Ask::Query(it)) => {
             let consistency = match it.consistency {
                 0 => Consistency::Linearizable,

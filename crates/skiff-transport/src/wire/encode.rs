@@ -309,8 +309,7 @@ fn operation(ask: &Ask) -> pb::request::Ask {
             let position = Some(position(*at));
             pb::request::Ask::Fate(pb::Fate { instance, position })
         }
-        Ask::Change(it) => pb::request::Ask::Change(change(it)),
-        Ask::Demote { name } => pb::request::Ask::Demote(name.clone()),
+        Ask::Change(it) => change(it),
         // Changes a hold, which keeps log entries for a consumer of the feed. The bytes are already
         // those of its log entry.
         Ask::Hold(change) => pb::request::Ask::Hold(change.clone()),
@@ -320,14 +319,20 @@ fn operation(ask: &Ask) -> pb::request::Ask {
     }
 }
 
-fn change(change: &MemberChange) -> pb::Change {
+fn change(change: &MemberChange) -> pb::request::Ask {
     let (kind, name, address) = match change {
         MemberChange::AddLearner { address } => (0, "", address.as_str()),
         MemberChange::AddVoter { address } => (1, "", address.as_str()),
         MemberChange::Remove { name } => (2, name.as_str(), ""),
         MemberChange::Replace { name, address } => (3, name.as_str(), address.as_str()),
+        // The schema has a request of its own for this.
+        MemberChange::Demote { name } => return pb::request::Ask::Demote(name.clone()),
     };
-    pb::Change { kind, name: name.to_owned(), address: address.to_owned() }
+    pb::request::Ask::Change(pb::Change {
+        kind,
+        name: name.to_owned(),
+        address: address.to_owned(),
+    })
 }
 
 fn answer(answer: &Answer) -> pb::Answer {

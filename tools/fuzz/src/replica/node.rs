@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use skiff_core::{Config, Fatal, HardState, LoadError, NodeId, Position, Raft, Term, Token, Write};
 use skiff_kv::Kv;
 use skiff_replica::{
-    Applier, Call, Encoded, Incoming, Input, Instant, Job, LinkId, Replica, ReplicaError, Settings,
-    Snapshots, Start, is_remote,
+    Applier, Encoded, Incoming, Input, Instant, Job, LinkId, LocalRequest, Replica, ReplicaError,
+    Settings, Snapshots, Start, is_remote,
 };
 use skiff_storage::{
     Done, Identity, InstanceId, MemoryPersistence, OnLostData, Opening, Persistence, SnapshotMeta,
@@ -236,11 +236,13 @@ impl Node {
         self.step(Input::Timeout);
     }
 
-    pub(super) fn call(&mut self, call: Call, within: u64) {
+    pub(super) fn call(&mut self, call: LocalRequest, within: u64) {
         self.last_token += 1;
         let token = Token(self.last_token);
         self.waiting.insert(token);
-        self.step(Input::Call { token, call, deadline: self.now.after(within) });
+        trace(&call);
+        self.replica.request(self.now, token, call, self.now.after(within));
+        self.drain();
     }
 
     /// Cancels a request. It gets no response, unless the state machine is about to produce one.
@@ -353,7 +355,7 @@ impl Node {
         assert!(self.stopped, "the node ignored `Stop`");
         assert!(self.waiting.is_empty(), "without an answer: {:?}", self.waiting);
         assert_eq!(self.replica.deadline(), None);
-        self.call(Call::Command(Encoded::encode(&0_u8).unwrap_or_default()), 1 << 30);
+        self.call(LocalRequest::Command(Encoded::encode(&0_u8).unwrap_or_default()), 1 << 30);
         assert!(self.waiting.is_empty(), "a stopped node answers too");
         self.step(Input::Timeout);
     }

@@ -125,8 +125,7 @@ pub(super) async fn follow<M: KvMachine>(caller: &mut Caller, node: &Node<M>, in
     match caller.rng.u32(..3) {
         0 => {
             let from = Index(caller.rng.u64(1..=node.applied().0 + 2));
-            #[expect(deprecated, reason = "released programs still open feeds at an index")]
-            let Ok(mut feed) = node.feed(from).await else { return };
+            let Ok(mut feed) = node.feed_at_index(from).await else { return };
             let _may_be_compacted = read_through(&mut feed, instance, from.0 + 20, IDLE).await;
         }
         1 => {

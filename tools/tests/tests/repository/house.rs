@@ -104,7 +104,6 @@ const WITHOUT_RUNTIME: &[&str] = &[
 
 /// The top-level modules of `skiff-replica`, from the top. A module imports only from later rows.
 const REPLICA_LAYERS: &[&[&str]] = &[
-    &["compat"],
     &["replica"],
     &["bootstrap", "repair", "membership"],
     &["notice"],
@@ -244,7 +243,7 @@ fn source_comments_use_standard_terms() {
     assert_kept(&broken);
 }
 
-/// Paths and names in backticks do not count, because released ones cannot change.
+/// Paths and names in backticks do not count, because many are in the formats or the supported API.
 fn has_nonstandard_term(line: &str) -> bool {
     let Some((_, comment)) = line.split_once("//") else { return false };
     let prose = comment.split('`').step_by(2).collect::<String>().replace("::", "_").to_lowercase();
@@ -318,10 +317,8 @@ fn core_enables_std_in_no_dependency() {
 #[test]
 fn dependency_versions_are_declared_in_the_workspace_manifest() {
     let mut broken = Vec::new();
-    // `crates/skiff` is outside the workspace, so it cannot inherit. `tools/features` also names
-    // the dependencies of other projects.
-    let is_exempt = |dir: &PathBuf| dir.ends_with("skiff") || dir.ends_with("features");
-    for dir in crate_dirs().into_iter().filter(|dir| !is_exempt(dir)) {
+    // `tools/features` also names the dependencies of other projects.
+    for dir in crate_dirs().into_iter().filter(|dir| !dir.ends_with("features")) {
         let manifest = dir.join("Cargo.toml");
         let text = fs::read_to_string(&manifest).unwrap();
         broken.extend(own_versions(&text).into_iter().map(|line| format!("{manifest:?}: {line}")));

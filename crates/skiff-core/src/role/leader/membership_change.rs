@@ -8,14 +8,14 @@
 //! promotion in `wishes`. Adding a voter thus takes three entries: the learner with its pending
 //! promotion, C(old,new) once the learner has caught up, and C(new).
 //!
-//! A request names a `Goal`. It is *waiting* until the leader can begin it, and then *started*
-//! until a committed membership meets that goal. It can fail in either state.
+//! A request names a `Change`. It is *waiting* until the leader can begin it, and then *started*
+//! until a committed membership reflects that change. It can fail in either state.
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use super::{Leader, Reader};
 use crate::{
-    change::Goal,
+    change::Change,
     entry::Payload,
     error::Reject,
     local::Local,
@@ -38,7 +38,7 @@ pub(crate) struct Changes {
     /// Requests whose change has started.
     pub(crate) started: Vec<Started>,
     /// The change in progress, if it was requested through this leader.
-    pub(crate) active: Option<Goal>,
+    pub(crate) active: Option<Change>,
     pub(crate) leaving: Option<Leaving>,
     pub(crate) catch_up: CatchUp,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Waiting {
     /// Identifies the request. Zero if no caller waits for the result.
     pub(crate) token: Token,
     /// The requested change.
-    pub(crate) goal: Goal,
+    pub(crate) change: Change,
     /// When the change was requested.
     pub(crate) since: Instant,
 }
@@ -58,7 +58,7 @@ pub(crate) struct Waiting {
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Started {
     token: Token,
-    goal: Goal,
+    change: Change,
     /// Whether the change was already in progress when the request arrived.
     is_repeat: bool,
 }
@@ -97,8 +97,8 @@ impl Changes {
 impl Leader {
     /// Accepts a change request, unless another caller's change is waiting or active. Behind a
     /// change without a caller here, such as a predecessor's or a promotion, the request waits.
-    pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Goal) {
-        let is_other = |active: &Goal| *active != change;
+    pub(crate) fn change(&mut self, local: &mut Local, token: Token, change: Change) {
+        let is_other = |active: &Change| *active != change;
         let has_caller = |request: &Waiting| request.token != Token::ZERO;
         let Changes { waiting, started, active, leaving, .. } = &mut self.changes;
         if local.config.options.fixed_membership {
@@ -112,11 +112,11 @@ impl Leader {
         if active.is_some() {
             // A retry of the active change waits for the same result.
             if token != Token::ZERO {
-                started.push(Started { token, goal: change, is_repeat: true });
+                started.push(Started { token, change, is_repeat: true });
             }
             return;
         }
-        self.changes.waiting = Some(Waiting { token, goal: change, since: local.now });
+        self.changes.waiting = Some(Waiting { token, change, since: local.now });
         self.advance_changes(local);
     }
 
@@ -190,14 +190,14 @@ impl Leader {
     /// Responds to the requests whose change is complete or superseded.
     fn complete_changes(&mut self, local: &mut Local, membership: &Membership) {
         for request in core::mem::take(&mut self.changes.started) {
-            let is_done = request.goal.is_done(membership);
+            let is_done = request.change.is_done(membership);
             if is_done && request.is_repeat {
                 // The replies that committed the change may be older than this request, and a newer
                 // leader may have undone the change in between.
                 self.read(local, Reader::Change(request.token));
             } else if is_done {
                 local.respond(request.token, Ok(()));
-            } else if let Some(reason) = request.goal.superseded(membership) {
+            } else if let Some(reason) = request.change.superseded(membership) {
                 local.respond(request.token, Err(reason));
             } else {
                 self.changes.started.push(request);
@@ -207,7 +207,7 @@ impl Leader {
 
     /// Starts the waiting change if possible, and returns the membership to append.
     fn begin_waiting(&mut self, local: &mut Local, members: &Membership) -> Option<Membership> {
-        let Waiting { token, goal: change, since } = self.changes.waiting.take()?;
+        let Waiting { token, change, since } = self.changes.waiting.take()?;
         let removed = change.added_node().filter(|id| local.members.was_removed(*id));
         let next = match removed {
             Some(node) => Err(Reject::WasRemoved { node }),
@@ -225,11 +225,11 @@ impl Leader {
         // A joint membership commits nothing without a majority of the new voters, so the change
         // waits until such a majority is ready.
         if next.is_joint() && self.first_unready(local, &next.voters).is_some() {
-            self.changes.waiting = Some(Waiting { token, goal: change, since });
+            self.changes.waiting = Some(Waiting { token, change, since });
             return None;
         }
         if has_caller {
-            self.changes.started.push(Started { token, goal: change.clone(), is_repeat: false });
+            self.changes.started.push(Started { token, change: change.clone(), is_repeat: false });
         }
         if next == *members {
             return None; // The promotion is already pending in the log.
@@ -242,10 +242,10 @@ impl Leader {
     pub(super) fn expire_waiting(&mut self, local: &mut Local) {
         let timeout = CHANGE_TIMEOUTS * self.exchange_timeout(local, |_| true);
         let overdue = |request: &mut Waiting| local.now >= request.since.after(timeout);
-        let Some(Waiting { token, goal, .. }) = self.changes.waiting.take_if(overdue) else {
+        let Some(Waiting { token, change, .. }) = self.changes.waiting.take_if(overdue) else {
             return;
         };
-        let next = goal.begin(local.membership());
+        let next = change.begin(local.membership());
         let node = next.ok().and_then(|next| self.first_unready(local, &next.voters));
         let reason = node.map_or(Reject::ChangeInProgress, |node| Reject::Unready { node });
         local.respond(token, Err(reason));

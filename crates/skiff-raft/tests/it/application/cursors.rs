@@ -1,7 +1,5 @@
 //! Feeds that are opened at a cursor.
 
-#![expect(deprecated, reason = "`Node::feed` must keep working")]
-
 use skiff::{Consistency, Cursor, Feed, FeedError, FeedItem, Index, InstanceId, Node};
 use tokio::time::{sleep, timeout};
 
@@ -87,7 +85,7 @@ async fn a_consumer_that_missed_only_empty_entries_resumes() {
     leader.command(Op::Alarm(30 * 24 * 3_600_000)).await.unwrap();
     let cursor = leader.cursor();
     let mut live = leader.feed_from(cursor).await.unwrap();
-    let mut by_index = leader.feed(cursor.index().next()).await.unwrap();
+    let mut by_index = leader.feed_at_index(cursor.index().next()).await.unwrap();
     let progress = timeout(ms(300_000), live.next()).await.unwrap();
     assert_eq!((progress.unwrap(), live.cursor()), (Some(FeedItem::Progress), leader.cursor()));
     compact(&leader).await;
@@ -100,8 +98,8 @@ async fn a_consumer_that_missed_only_empty_entries_resumes() {
     }
     let node = &cluster.nodes[at];
     node.command(Op::Add(1)).await.unwrap();
-    for feed in [node.feed_from(cursor).await, node.feed(cursor.index().next()).await] {
+    for feed in [node.feed_from(cursor).await, node.feed_at_index(cursor.index().next()).await] {
         assert_eq!(next_command(&mut feed.unwrap()).await.unwrap(), Op::Add(1));
     }
-    assert_eq!(node.feed(cursor.index()).await.unwrap_err().code(), "ECOMPACTED");
+    assert_eq!(node.feed_at_index(cursor.index()).await.unwrap_err().code(), "ECOMPACTED");
 }

@@ -1,7 +1,5 @@
 //! The change feed, wake-ups and local fields.
 
-#![expect(deprecated, reason = "`Node::feed` must keep working")]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skiff::{Consistency, Feed, FeedError, FeedItem, Index, Node, transport::Body};
@@ -35,18 +33,21 @@ async fn add(node: &Node<Clockwork>, amounts: impl IntoIterator<Item = u64>) -> 
 async fn every_node_delivers_the_same_commands_from_any_index() {
     let mut cluster = Cluster::start(|_, builder| builder).await;
     let [leader, follower, _] = cluster.by_role().await;
-    let mut live = follower.feed(Index(0)).await.unwrap();
+    let mut live = follower.feed_at_index(Index(0)).await.unwrap();
     let mut added = add(&leader, 1..=5).await;
     leader.transfer_leadership(None).await.unwrap();
     added.extend(add(&leader, 6..=10).await);
     assert_eq!(drain(&mut live).await, added);
-    let mut ahead = follower.feed(Index(added[9].0 + 2)).await.unwrap();
+    let mut ahead = follower.feed_at_index(Index(added[9].0 + 2)).await.unwrap();
     added.extend(add(&leader, 11..=12).await);
     assert_eq!(drain(&mut ahead).await, added[11..]);
     cluster.restart(&[0, 1, 2]).await;
     assert!(ahead.next().await.unwrap().is_none(), "its node has stopped");
     for node in &cluster.nodes {
-        assert_eq!(drain(&mut node.feed(Index(added[3].0)).await.unwrap()).await, added[3..]);
+        assert_eq!(
+            drain(&mut node.feed_at_index(Index(added[3].0)).await.unwrap()).await,
+            added[3..]
+        );
     }
 }
 
@@ -55,7 +56,7 @@ async fn a_feed_makes_progress_if_every_call_is_cancelled() {
     let cluster = Cluster::start(|_, builder| builder).await;
     let [leader, ..] = cluster.by_role().await;
     add(&leader, 1..=5).await;
-    let mut feed = leader.feed(Index(0)).await.unwrap();
+    let mut feed = leader.feed_at_index(Index(0)).await.unwrap();
     let mut delivered = 0;
     for _ in 0..20 {
         tokio::select! { biased; _ = feed.next() => delivered += 1, () = async {} => {} }
@@ -69,24 +70,27 @@ async fn a_compacted_position_is_an_error_and_a_slow_consumer_gets_a_skip() {
     let mut cluster = Cluster::start(|_, builder| builder.log_keep(0, 0)).await;
     let [at, ..] = cluster.roles().await;
     let leader = cluster.nodes[at].clone();
-    let mut slow = leader.feed(Index(0)).await.unwrap();
+    let mut slow = leader.feed_at_index(Index(0)).await.unwrap();
     let last = add(&leader, 1..=20).await[19].0;
     leader.snapshot().await.unwrap();
     sleep(ms(1_000)).await;
     let later = add(&leader, [21]).await;
     assert_eq!(drain(&mut slow).await, [(last, 0), later[0]]);
     cluster.restart(&[at]).await;
-    let error = cluster.nodes[at].feed(Index(last)).await.unwrap_err();
+    let error = cluster.nodes[at].feed_at_index(Index(last)).await.unwrap_err();
     assert!(matches!(error, FeedError::Compacted { first, .. } if first.0 == last + 1), "{error}");
     assert_eq!(error.code(), "ECOMPACTED");
-    assert_eq!(drain(&mut cluster.nodes[at].feed(Index(last + 1)).await.unwrap()).await, later);
+    assert_eq!(
+        drain(&mut cluster.nodes[at].feed_at_index(Index(last + 1)).await.unwrap()).await,
+        later
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_installed_snapshot_is_a_skip_and_a_wakeup_and_keeps_local_fields() {
     let cluster = Cluster::start(|_, builder| builder.log_keep(0, 0)).await;
     let [leader, follower, other] = cluster.by_role().await;
-    let mut feed = follower.feed(Index(0)).await.unwrap();
+    let mut feed = follower.feed_at_index(Index(0)).await.unwrap();
     let first = add(&leader, [1]).await;
     assert_eq!(drain(&mut feed).await, first);
     let mut changes = follower.changes();
@@ -125,13 +129,13 @@ async fn a_retried_session_command_is_delivered_once() {
     let mut added = vec![(session.retry().await.unwrap().0, 7)];
     added.extend(add(&leader, [8]).await);
     assert_eq!(added[1].0, added[0].0 + 2, "the retry is in the log");
-    assert_eq!(drain(&mut leader.feed(Index(0)).await.unwrap()).await, added);
+    assert_eq!(drain(&mut leader.feed_at_index(Index(0)).await.unwrap()).await, added);
     cluster.restart(&[0]).await;
-    assert_eq!(drain(&mut cluster.nodes[0].feed(Index(0)).await.unwrap()).await, added);
+    assert_eq!(drain(&mut cluster.nodes[0].feed_at_index(Index(0)).await.unwrap()).await, added);
 
     cluster.nodes[0].snapshot().await.unwrap();
     cluster.restart(&[0]).await;
-    assert_eq!(drain(&mut cluster.nodes[0].feed(Index(0)).await.unwrap()).await, added);
+    assert_eq!(drain(&mut cluster.nodes[0].feed_at_index(Index(0)).await.unwrap()).await, added);
 }
 
 #[tokio::test(start_paused = true)]

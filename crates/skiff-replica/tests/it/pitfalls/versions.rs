@@ -1,7 +1,8 @@
 //! Nodes of two versions in one cluster.
 
 use skiff_replica::{
-    Call, Comparison, Consistency, Encoded, Event, FEATURE_LEVEL, Refused, transport::MemberChange,
+    Comparison, Consistency, Encoded, Event, FEATURE_LEVEL, LocalRequest, Refused,
+    transport::MemberChange,
 };
 
 use super::done;
@@ -9,7 +10,7 @@ use crate::world::{Answer, SECOND, Spec, TIMEOUT, World};
 
 /// Requests a state comparison through the named node, and returns the result.
 fn compare(world: &mut World, name: &str) -> Result<Comparison, Refused> {
-    let call = world.call(name, Call::Compare, TIMEOUT);
+    let call = world.call(name, LocalRequest::Compare, TIMEOUT);
     match world.wait(&call) {
         Answer::Encoded(found) => Ok(Comparison::decode(&found).expect("a comparison")),
         Answer::Refused(refused) => Err(refused),
@@ -45,7 +46,7 @@ fn feature_waits_for_all_members() {
     });
     world.crash("b");
     let gone = MemberChange::Remove { name: "c".to_owned() };
-    let call = world.call("a", Call::Change(gone), 10 * SECOND);
+    let call = world.call("a", LocalRequest::Change(gone), 10 * SECOND);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     // After these restarts, the leader has never received a message from `b`, which is down.
     for name in ["a", "d"] {
@@ -92,7 +93,7 @@ fn mixed_versions_forward() {
 fn lead(world: &mut World, name: &str) {
     let leader = world.elect();
     if leader != name {
-        let call = world.call(&leader, Call::Transfer(Some(name.to_owned())), TIMEOUT);
+        let call = world.call(&leader, LocalRequest::Transfer(Some(name.to_owned())), TIMEOUT);
         assert!(matches!(world.wait(&call), Answer::Encoded(_)));
     }
     assert_eq!(world.elect(), name);

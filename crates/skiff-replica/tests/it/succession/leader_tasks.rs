@@ -1,6 +1,6 @@
 //! A planned change of leader waits for the leader tasks.
 
-use skiff_replica::{Call, Input, Notice};
+use skiff_replica::{Input, LocalRequest, Notice};
 
 use super::{CAUSES, cluster};
 use crate::world::{MS, SECOND, World};
@@ -9,9 +9,9 @@ const LONG: u64 = 600 * SECOND;
 
 const PLANNED: [fn(&mut World); 6] = [
     |world| world.input("a", Input::Leave),
-    |world| drop(world.call("a", Call::Transfer(None), LONG)),
-    |world| drop(world.call("a", Call::Transfer(Some("b".into())), LONG)),
-    |world| drop(world.call("a", Call::Leave, LONG)),
+    |world| drop(world.call("a", LocalRequest::Transfer(None), LONG)),
+    |world| drop(world.call("a", LocalRequest::Transfer(Some("b".into())), LONG)),
+    |world| drop(world.call("a", LocalRequest::Leave, LONG)),
     |world| world.notify("b", Notice::Priority(1)),
     |world| world.notify("a", Notice::LastResort(true)),
 ];
@@ -62,7 +62,11 @@ fn the_wait_for_a_task_is_bounded() {
 
 #[test]
 fn a_request_waits_for_half_of_its_timeout() {
-    for call in [Call::Transfer(None), Call::Transfer(Some("b".into())), Call::Leave] {
+    for call in [
+        LocalRequest::Transfer(None),
+        LocalRequest::Transfer(Some("b".into())),
+        LocalRequest::Leave,
+    ] {
         let mut world = with_task(LONG);
         world.call("a", call, 2 * SECOND);
         world.run(900 * MS);
@@ -104,7 +108,7 @@ fn a_transfer_that_changes_nothing_does_not_end_a_task() {
     world.crash("c");
     world.run(2 * SECOND);
     for name in ["a", "c", "unknown"] {
-        let call = world.call("a", Call::Transfer(Some(name.into())), LONG);
+        let call = world.call("a", LocalRequest::Transfer(Some(name.into())), LONG);
         world.run(10 * MS);
         assert!(world.answer(&call).is_some());
         assert!(may_run(&mut world));
@@ -150,7 +154,7 @@ fn a_removal_that_cannot_begin_does_not_end_a_task() {
     let mut world = with_task(LONG);
     world.crash("c");
     world.run(2 * SECOND);
-    let call = world.call("a", Call::Leave, LONG);
+    let call = world.call("a", LocalRequest::Leave, LONG);
     while world.answer(&call).is_none() {
         world.run(10 * MS);
         assert!(may_run(&mut world));

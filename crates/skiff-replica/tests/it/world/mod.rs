@@ -1,7 +1,6 @@
 //! A simulation of whole nodes, with virtual time, in-memory connections and stores, and crashes at
 //! any job. One queue orders all events, so every run is deterministic.
 
-#![expect(deprecated, reason = "a driver of the released interface must keep working")]
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
 mod calls;
@@ -17,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Consistency, Encoded, Event, Index, Input, Instant, Job, LinkId, Refused, ReplicaError,
-    State, Status, Token,
+    Consistency, Encoded, Event, Index, Input, Instant, Job, LinkId, LocalRequest, Refused,
+    ReplicaError, State, Status, Token,
 };
 use skiff_transport::{Body, Envelope, Signal};
 
@@ -56,16 +55,9 @@ pub(crate) type CallId = (String, u64, Token);
 #[derive(Clone, Debug)]
 pub(crate) enum Happening {
     Input(Input),
-    /// An ordered command.
-    Submit {
+    Request {
         token: Token,
-        command: Bytes,
-        deadline: Instant,
-    },
-    /// A request that has no `Call`.
-    Ask {
-        token: Token,
-        ask: skiff_transport::Ask,
+        call: LocalRequest,
         deadline: Instant,
     },
     /// The node's timer fires.
@@ -108,7 +100,7 @@ pub(crate) struct World {
     /// A description of every job of every node, if recording is enabled.
     pub(crate) record: Option<Vec<String>>,
     /// A request for the next elected leader, delivered before that node is polled for jobs.
-    pub(crate) with_election: Option<Call>,
+    pub(crate) with_election: Option<LocalRequest>,
 }
 
 impl World {
@@ -373,17 +365,10 @@ impl World {
         }
         let input = match happening {
             Happening::Input(input) => Some(input),
-            Happening::Ask { token, ask, deadline } => {
+            Happening::Request { token, call, deadline } => {
                 let now = self.now;
                 let running = self.node_mut(&name).running.as_mut().expect("it was just there");
-                running.replica.ask(now, token, ask, deadline);
-                self.drain(&name);
-                None
-            }
-            Happening::Submit { token, command, deadline } => {
-                let now = self.now;
-                let running = self.node_mut(&name).running.as_mut().expect("it was just there");
-                running.replica.submit(now, token, command, deadline);
+                running.replica.request(now, token, call, deadline);
                 self.drain(&name);
                 None
             }
@@ -422,7 +407,7 @@ impl World {
             let token = id.2;
             let deadline = now.after(TIMEOUT);
             let running = self.node_mut(name).running.as_mut().expect("it was just there");
-            running.replica.step(now, Input::Call { token, call, deadline });
+            running.replica.request(now, token, call, deadline);
         }
         self.drain(name);
     }
@@ -432,12 +417,6 @@ impl World {
         let running = self.node_mut(name).running.as_mut().expect("it was just there");
         let mut jobs = VecDeque::new();
         while let Some(task) = running.replica.next_task() {
-            let is_stream = match task.job {
-                Job::TakeSnapshot { .. } => running.replica.is_streaming(),
-                Job::ReadPiece { transfer, .. } => running.replica.reads_stream(transfer),
-                _ => false,
-            };
-            assert_eq!(task.is_stream, is_stream, "the released methods agree with the task");
             running.stream_jobs += usize::from(task.is_stream);
             jobs.push_back(task.job);
         }

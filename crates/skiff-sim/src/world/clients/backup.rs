@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skiff_replica::{
-    Call, Index, Instant, NoSnapshot, Refused, TakenSnapshot,
+    Index, Instant, LocalRequest, NoSnapshot, Refused, TakenSnapshot,
     storage::{SnapshotInfo, SnapshotMeta},
     transport::{Body, Offer, wire},
 };
@@ -66,11 +66,11 @@ impl Backup {
     }
 
     /// The node, and the request for the next chunk.
-    pub(super) fn next_request(&mut self, cluster: &Cluster<'_>) -> (usize, Call) {
+    pub(super) fn next_request(&mut self, cluster: &Cluster<'_>) -> (usize, LocalRequest) {
         self.requested_at = cluster.nodes[self.node].now(&cluster.cx);
         let position = self.info.as_ref().map(|info| info.meta.position);
         let offset = self.content.len() as u64;
-        (self.node, Call::Backup { position, offset, bytes_max: self.chunk_bytes })
+        (self.node, LocalRequest::Backup { position, offset, bytes_max: self.chunk_bytes })
     }
 
     /// Retries after a delay, or abandons the backup.

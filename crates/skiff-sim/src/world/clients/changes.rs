@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    Call, Index, LocalRequest, MemberChange, Term, Token, TransferError,
+    Index, LocalRequest, MemberChange, Term, Token, TransferError,
     core::{NodeId, Raft, TransferFailure},
 };
 
@@ -72,11 +72,15 @@ impl Target {
 impl Change {
     pub(super) fn of(cluster: &Cluster<'_>, request: &LocalRequest) -> Self {
         let target = match request {
-            LocalRequest::Demote(name) => Target::at_request(name, &cluster.cx),
-            LocalRequest::Call(Call::Change(MemberChange::Remove { name })) => {
+            LocalRequest::Change(MemberChange::Demote { name }) => {
+                Target::at_request(name, &cluster.cx)
+            }
+            LocalRequest::Change(MemberChange::Remove { name }) => {
                 return Self::Remove(Target::at_request(name, &cluster.cx));
             }
-            LocalRequest::Call(Call::Change(MemberChange::Replace { .. })) => return Self::Replace,
+            LocalRequest::Change(MemberChange::Replace { .. }) => {
+                return Self::Replace;
+            }
             _ => return Self::Other,
         };
         let leader = cluster.leader();
@@ -145,11 +149,15 @@ impl Changes {
 }
 
 /// Builds a request that `node` transfer leadership.
-pub(super) fn transfer(cluster: &mut Cluster<'_>, node: usize, to: Successor) -> (Call, Purpose) {
+pub(super) fn transfer(
+    cluster: &mut Cluster<'_>,
+    node: usize,
+    to: Successor,
+) -> (LocalRequest, Purpose) {
     let term = cluster.raft(node).map(Raft::term).unwrap_or_default();
     let Successor::Node(target) = to else {
         let unknown_name = (to == Successor::Nobody).then(|| "nobody".to_owned());
-        return (Call::Transfer(unknown_name), Purpose::Transfer { to: None, term });
+        return (LocalRequest::Transfer(unknown_name), Purpose::Transfer { to: None, term });
     };
     let (target, (state, cx)) = (cluster.find(target), cluster.target(target));
     let logs = &cx.checkers.logs;
@@ -157,7 +165,7 @@ pub(super) fn transfer(cluster: &mut Cluster<'_>, node: usize, to: Successor) ->
     cx.reached.transfers_to_lagging += u64::from(logs[target].last() < logs[node].last());
     cx.reached.transfers_to_cut_off += u64::from(target != node && is_unreachable);
     let to = Some(logs[target].node);
-    (Call::Transfer(Some(format!("n{target}"))), Purpose::Transfer { to, term })
+    (LocalRequest::Transfer(Some(format!("n{target}"))), Purpose::Transfer { to, term })
 }
 
 /// Checks the response to a transfer. A success must have given leadership to another node, unless

@@ -1,7 +1,7 @@
 //! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
 
 use skiff_replica::{
-    Call, Index, Input, InstanceId, Instant, Job, Task, Token,
+    Index, Input, InstanceId, Instant, Job, LocalRequest, Task, Token,
     core::{NodeId, Raft},
     storage::{Opening, SnapshotSource},
 };
@@ -48,7 +48,7 @@ pub(super) fn check(
         }
         let applied = node.machine().applier().applied();
         let is_ready = node.replica().raft().is_some_and(Raft::is_leader) && applied >= index;
-        if let Some(call) = command.take_if(|_| is_ready).map(Call::Command) {
+        if let Some(call) = command.take_if(|_| is_ready).map(LocalRequest::Command) {
             // The genesis snapshot has no session table. The node's may have a record of rejections.
             let table = node.machine().applier().sessions();
             let is_unused = table.is_empty() && table.feed_holds().is_empty();
@@ -58,7 +58,7 @@ pub(super) fn check(
             must(is_same_content(&state, &expected), || {
                 format!("the state ({} bytes) differs from it ({})", state.len(), expected.len())
             })?;
-            input = Some(Input::Call { token: TOKEN, call, deadline: node.now.after(SECOND) });
+            node.request(TOKEN, call, SECOND);
         } else {
             // The node is outside the event queue, so its clock skips to its next timer.
             let deadline = node.replica().deadline().ok_or("the node has no work and no timer")?;

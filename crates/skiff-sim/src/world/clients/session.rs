@@ -2,7 +2,7 @@
 //! once. It also pauses, abandons commands, and lets its session expire.
 
 use bytes::Bytes;
-use skiff_replica::{Call, CommandError, Outcome, Refused, SessionAsk, SessionId};
+use skiff_replica::{CommandError, LocalRequest, Outcome, Refused, SessionAsk, SessionId};
 
 use super::{
     attempts::{Attempts, CommandId, SessionAttempt},
@@ -61,7 +61,7 @@ pub(super) struct Next {
 #[derive(Clone)]
 pub(super) struct SessionRequest {
     /// What the client requests.
-    pub(super) call: Call,
+    pub(super) call: LocalRequest,
     /// The time from sending until the deadline, in nanoseconds.
     pub(super) timeout: u64,
 }
@@ -92,7 +92,7 @@ impl Session {
             // Half of the clients close their session at the end. The others leave it to expire.
             let ended = self.id.take().filter(|_| cx.random.client.bool());
             cx.reached.sessions_ended += u64::from(ended.is_some());
-            let request = ended.map(|id| Call::Session(SessionAsk::End { session: id.0 }));
+            let request = ended.map(|id| LocalRequest::Session(SessionAsk::End { session: id.0 }));
             let request = request.map(|call| SessionRequest { call, timeout: 500 * MS });
             return Next { request, ..Next::default() };
         };
@@ -106,8 +106,8 @@ impl Session {
             ..wait(POLL_INTERVAL)
         };
         let Some(SessionId(id)) = self.id else {
-            let begin = Call::Session(SessionAsk::Begin { timeout_ms: timeout / MS });
-            return send(if single { Call::Time } else { begin });
+            let begin = LocalRequest::Session(SessionAsk::Begin { timeout_ms: timeout / MS });
+            return send(if single { LocalRequest::Time } else { begin });
         };
         // A retry keeps the sequence number, by which the cluster recognises it. A command for two
         // nodes may be executed through one although the other rejects it.
@@ -130,7 +130,7 @@ impl Session {
             false => SessionAsk::Command { session: id, number: self.number, command },
         };
         let also_to = call.twice.then(|| cx.random.client.usize(0..cx.plan.node_count()));
-        Next { also_to, ..send(Call::Session(request)) }
+        Next { also_to, ..send(LocalRequest::Session(request)) }
     }
 
     /// Records that the attempt with this number is about to be sent.

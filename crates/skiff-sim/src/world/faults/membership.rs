@@ -1,6 +1,6 @@
 //! Changes of the membership and of members' addresses.
 
-use skiff_replica::{Call, LocalRequest, MemberChange, Standing};
+use skiff_replica::{LocalRequest, MemberChange, Standing};
 
 use crate::{
     plan::{Action, Fault, MS},
@@ -41,7 +41,8 @@ pub(super) fn inject(
             false => (asked, MemberChange::AddLearner { address: address(who) }),
         },
         Action::Demote { receiver, target } => {
-            clients.change(cluster, cluster.find(receiver), LocalRequest::Demote(name(target)))?;
+            let change = LocalRequest::Change(MemberChange::Demote { name: name(target) });
+            clients.change(cluster, cluster.find(receiver), change)?;
             return Ok(true);
         }
         Action::Fault(Fault::Move { who, down }) => {
@@ -56,7 +57,7 @@ pub(super) fn inject(
         }
         _ => return Ok(false),
     };
-    clients.change(cluster, cluster.find(receiver), Call::Change(change).into()).map(|()| true)
+    clients.change(cluster, cluster.find(receiver), LocalRequest::Change(change)).map(|()| true)
 }
 
 /// Restarts a removed member, which then rejoins as a new node.

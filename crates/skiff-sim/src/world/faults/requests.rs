@@ -1,6 +1,6 @@
 //! Operators' requests that leave the membership unchanged.
 
-use skiff_replica::{Call, FeedHold, HoldChange, Index, LocalRequest};
+use skiff_replica::{FeedHold, HoldChange, Index, LocalRequest};
 
 use crate::{
     plan::{Action, Fault},
@@ -29,7 +29,7 @@ pub(super) fn inject(
             let node = cluster.find(who);
             let is_deposed = cluster.nodes[node].is_leader() && cluster.leader() != Some(node);
             cluster.cx.reached.reads_at_deposed += u64::from(is_deposed);
-            clients.request(cluster, node, Call::Read(how.into()))?;
+            clients.request(cluster, node, LocalRequest::Read(how.into()))?;
         }
         Action::HoldFeed { receiver, consumer, lag } => {
             let number = cluster.find(receiver);

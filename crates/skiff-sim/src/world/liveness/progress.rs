@@ -5,7 +5,7 @@
 //! starts again. If every disk permanently takes over a third of an election timeout per write, no
 //! voter is fit, and the leader must stay whatever its priority.
 
-use skiff_replica::{Call, Index, Standing};
+use skiff_replica::{Index, LocalRequest, Standing};
 
 use super::conditions::{Conditions, Subject};
 use crate::{
@@ -160,7 +160,7 @@ impl Progress {
         let compared = cluster.nodes.iter().filter(|node| !node.is(Standing::Removed));
         if compared.filter_map(|node| node.machine()).any(|it| it.applier().is_diverging()) {
             if self.comparison.is_none_or(|it| clients.attempt(it).state != State::Waiting) {
-                self.comparison = clients.request(cluster, leader, Call::Compare)?;
+                self.comparison = clients.request(cluster, leader, LocalRequest::Compare)?;
             }
             return Ok(Some("a node with diverged state is still serving"));
         }

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use skiff_replica::{Index, LocalRequest, Notice, Term, core::Raft};
+use skiff_replica::{Index, LocalRequest, MemberChange, Notice, Term, core::Raft};
 
 use super::conditions::Subject;
 use crate::{
@@ -218,7 +218,8 @@ impl SuccessionTrial {
             Cause::Request => drop(clients.transfer(cluster, leader, Successor::Anybody)?),
             Cause::Shutdown => clients.shut_down(cluster, leader, FOREVER)?,
             Cause::Demotion => {
-                clients.change(cluster, leader, LocalRequest::Demote(format!("n{leader}")))?
+                let change = MemberChange::Demote { name: format!("n{leader}") };
+                clients.change(cluster, leader, LocalRequest::Change(change))?
             }
             Cause::Unavailable => configure(subject, leader, Notice::Available(false))?,
             Cause::LastResort => configure(subject, leader, Notice::LastResort(true))?,

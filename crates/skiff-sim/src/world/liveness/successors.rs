@@ -10,7 +10,8 @@
 //! A member that has overridden its successor must keep running.
 
 use skiff_replica::{
-    Call, Consistency, Event, FEATURE_LEVEL, Input, InstanceId, Job, Lineage, LinkId, Token,
+    Consistency, Event, FEATURE_LEVEL, Input, InstanceId, Job, Lineage, LinkId, LocalRequest,
+    Token,
     core::NodeId,
     storage::Successor,
     transport::{Body, Envelope, Hello, Signal, Standing},
@@ -144,11 +145,12 @@ impl Probe {
 
     /// Whether the node has left its cluster, and refuses a command and reads at once.
     fn refuses_all(&mut self) -> Fallible<bool> {
-        let reads = [Consistency::Linearizable, Consistency::Local].map(Call::Read);
-        let calls = reads.into_iter().chain([Call::Command(bytes::Bytes::new())]);
-        let calls = (1..).map(Token).zip(calls);
-        let deadline = self.process.now.after(SECOND);
-        self.run(calls.map(|(token, call)| Input::Call { token, call, deadline }))?;
+        let reads = [Consistency::Linearizable, Consistency::Local].map(LocalRequest::Read);
+        let calls = reads.into_iter().chain([LocalRequest::Command(bytes::Bytes::new())]);
+        for (token, call) in (1..).map(Token).zip(calls) {
+            self.process.request(token, call, SECOND);
+        }
+        self.run([])?;
         Ok(self.refusals == 3 && self.process.replica().raft().is_none())
     }
 

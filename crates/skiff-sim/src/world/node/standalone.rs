@@ -3,7 +3,8 @@
 use std::error::Error;
 
 use skiff_replica::{
-    Apply, Index, Input, Instant, Job, Notice, Replica, Task, is_remote, read_piece,
+    Apply, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Task, Token, is_remote,
+    read_piece,
 };
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
@@ -48,6 +49,11 @@ impl Standalone {
 
     pub(crate) const fn machine(&self) -> &Machine {
         &self.process.machine
+    }
+
+    /// Opens a request. Its jobs run with the next call of [`run`](Self::run).
+    pub(crate) fn request(&mut self, token: Token, request: LocalRequest, timeout: u64) {
+        self.process.replica.request(self.now, token, request, self.now.after(timeout));
     }
 
     pub(crate) fn notify(&mut self, notice: Notice) {

@@ -131,7 +131,7 @@ fn envelopes() -> Vec<(&'static str, Envelope)> {
         ("hello with one that has moved", hello_with_moved()),
         ("progress", envelope(Body::Progress { applied: Index(7), is_reply: true })),
         ("profile", envelope(profile(150_000_000, 2))),
-        ("request demotion", request(Ask::Demote { name: "b".into() })),
+        ("request demotion", request(Ask::Change(MemberChange::Demote { name: "b".into() }))),
         ("request indexed command", request(Ask::IndexedCommand(Bytes::from_static(b"put")))),
         ("request query at an index", request(query(Consistency::AtLeast(Index(7))))),
     ]
