@@ -421,7 +421,7 @@ impl Driver {
             // A recoverable failure, such as a full disk, is not logged here: the replica retries
             // the write, and reports only the first failure in a row. It needs a new measurement of
             // the free space.
-            Input::WriteFailed { recoverable: true, .. } => {
+            Input::WriteFailed { cause, .. } if cause.is_recoverable() => {
                 self.was_refused = true;
                 self.storage.check_space(self.now);
             }

@@ -26,8 +26,8 @@ use std::{
 };
 
 use skiff_replica::{
-    Admission, Input, InstanceId, Lineage, Notice, Opened, Outcome, Policy, Refused, Replica,
-    Settings, Standing, Start, Term,
+    Admission, Input, InstanceId, Lineage, Notice, Opened, Outcome, Refused, Replica, Settings,
+    Standing, Start, Term,
     core::{Membership, Node, NodeId},
     storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError, Successor},
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
@@ -129,7 +129,6 @@ pub(crate) struct Startup {
     pub(crate) events: Arc<EventBus>,
     /// Addresses to join, in addition to the configured peers.
     pub(crate) joined: Vec<String>,
-    pub(crate) policy: Policy,
     /// Whether the node only initialises its storage; see `for_init`.
     pub(crate) is_init: bool,
     pub(crate) group: Option<Group>,
@@ -162,6 +161,7 @@ impl Startup {
     async fn run(mut self) -> Result<RunningNode, StartError> {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let supervision = self.group.as_ref().and_then(|group| group.supervision);
+        let group = self.group.as_ref().map(|group| group.number);
         // Each blocking job of the start gets a share of the reservation, because the job continues
         // if this future is dropped. The group must not be started or deleted until it has ended.
         let reservation = self.reserve_group().await?.map(Arc::new);
@@ -172,6 +172,8 @@ impl Startup {
         // after a group's host has supplied those, and before the defaults are filled in below.
         let mut settings = self.settings()?;
         settings.has_peers |= supervision.is_some_and(|it| it.has_peers);
+        settings.group = group;
+        settings.sleep = group.is_some();
         // A test may have paused tokio's clock. Real time passes while the store opens, so the
         // probe can tell afterwards whether that clock has stood still.
         let probe = PauseProbe::start();
@@ -179,8 +181,9 @@ impl Startup {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
-        let Loaded { mut store, mut start, former_members, .. } =
+        let Loaded { mut store, mut start, former_members, successor, .. } =
             self.open_store(provider.persistence, reservation.clone()).await?;
+        settings.successor = successor;
         let options = self.options;
         let machine_type = self.machine.machine_type;
         // Open the state machine after the store. Until the directory is locked, its files may
@@ -210,7 +213,7 @@ impl Startup {
             None => default_transport(&options, machine_type.client_commands)?,
         };
         let payload_max = options.check_envelope_size(transport.envelope_max())?;
-        configure(&mut settings, &mut self.policy, &options, payload_max);
+        configure(&mut settings, &options, payload_max);
 
         // An *isolated* node has threads of its own, so that a busy application cannot delay its
         // heartbeats. That is the default only in real time: a paused clock would skip to the
@@ -237,7 +240,7 @@ impl Startup {
         let former_members =
             former_members.or_else(|| members_before_import(&options, &start, &settings));
         // The replica can still refuse the stored data. The transport must then stop listening.
-        let mut replica = Replica::with_policy(clock.now(), settings, self.policy, start)
+        let mut replica = Replica::new(clock.now(), settings, start)
             .inspect_err(|_| transport.shutdown())
             .map_err(|error| machine.explain(error))?;
         if let Some(members) = former_members {
@@ -286,8 +289,6 @@ impl Startup {
                 blocking: Blocking::Jobs,
             });
         }
-        self.policy.sleep = true;
-        self.policy.group = Some(group);
         Ok(Some(reservation))
     }
 
@@ -297,6 +298,8 @@ impl Startup {
         let new = self.machine.machine_type.settings;
         let mut settings = new(core_config(options)?, random_u64()?, random_u128()?);
         settings.machine.version = self.machine.machine_type.version;
+        settings.version_flags = self.machine.machine_type.version_flags;
+        settings.local_commands_checked = self.machine.machine_type.encode_checks;
         if self.is_init {
             settings.address =
                 options.advertise.clone().or_else(|| options.listen.clone()).unwrap_or_default();
@@ -335,7 +338,6 @@ impl Startup {
             options.check_new_names()?;
         }
         let loaded = open(options, persistence, reservation).await?;
-        self.policy.successor = loaded.successor;
         let identity = &loaded.start.identity;
         // With another provider, only the opened store shows whether the node is new.
         if identity.standing == Standing::Fresh && identity.instance.is_none() {

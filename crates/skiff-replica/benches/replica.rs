@@ -86,8 +86,8 @@ impl Cluster {
                 while let Some(input) = self.inputs[at].pop_front() {
                     self.nodes[at].replica.step(Instant(self.now), input);
                 }
-                while let Some(task) = self.nodes[at].replica.next_task() {
-                    self.work(at, task.job);
+                while let Some(job) = self.nodes[at].replica.next_job() {
+                    self.work(at, job);
                 }
             }
         }
@@ -104,7 +104,7 @@ impl Cluster {
                 self.inputs[to].push_back(Input::Signal { link: accepted, signal: Signal::Up });
                 Input::Signal { link, signal: Signal::Up }
             }
-            Job::Send { link, envelope } => {
+            Job::Send { link, envelope, .. } => {
                 let (to, link) = self.ends[&(at, link)];
                 let signal = Signal::Received(envelope);
                 return self.inputs[to].push_back(Input::Signal { link, signal });
@@ -151,8 +151,8 @@ impl Cluster {
             let deadline = Instant(self.now + 5_000_000_000);
             node.replica.request(Instant(self.now), Token(node.tokens), call, deadline);
         }
-        while let Some(task) = self.nodes[leader].replica.next_task() {
-            self.work(leader, task.job);
+        while let Some(job) = self.nodes[leader].replica.next_job() {
+            self.work(leader, job);
         }
         self.settle();
     }

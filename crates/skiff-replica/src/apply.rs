@@ -22,7 +22,7 @@ use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
-pub use self::retention::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
+pub use self::retention::OtherHolds;
 use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digest_schedule::DigestSchedule,
     digests::Digests, freshness::Freshness, stall::Unapplied,
@@ -65,15 +65,15 @@ pub(crate) struct MachineStart {
 
 impl Member {
     pub(crate) fn new(mut raft: Raft, start: MachineStart, local: &Local) -> Self {
-        raft.set_commit_interval(local.policy.commit_interval);
-        raft.set_piggybacking(local.policy.sleep);
+        raft.set_commit_interval(local.settings.commit_interval);
+        raft.set_piggybacking(local.settings.sleep);
         raft.enable_nominations();
         // No learner has reported its applied index yet.
         raft.restrict_replacements(std::collections::BTreeSet::new());
-        if let Some(drift_ppm) = local.policy.lease_drift_ppm {
+        if let Some(drift_ppm) = local.settings.lease_drift_ppm {
             raft.enable_leases(drift_ppm);
         }
-        if let Some(delay) = local.policy.startup_delay {
+        if let Some(delay) = local.settings.startup_delay {
             raft.limit_first_election(delay);
         }
         let applied = raft.status().applied;

@@ -97,7 +97,7 @@ impl Bootstrap {
     pub(crate) fn alone_at(&self, cx: &Context) -> Option<Instant> {
         let local = &cx.local;
         let is_alone = local.settings.lone
-            && !local.policy.forbid_bootstrap
+            && !local.settings.forbid_bootstrap
             && cx.links().listed().next().is_none();
         is_alone.then(|| self.started_at.after(local.timeouts.election))
     }
@@ -109,7 +109,7 @@ impl Bootstrap {
 
     /// Whether a new node may create a cluster. A node that had one never does.
     pub(crate) const fn is_allowed(local: &Local) -> bool {
-        local.identity.instance.is_none() && !local.policy.forbid_bootstrap
+        local.identity.instance.is_none() && !local.settings.forbid_bootstrap
     }
 
     /// Compares the peer lists of all new nodes. Also returns whether this node's hello changed.

@@ -322,7 +322,7 @@ pub enum Event {
     /// An instance that was recovered or restored from this one runs at a member's address. From
     /// now on the node serves only its status. The driver must
     /// [record](skiff_storage::LogStore::set_successor) this, and pass it to the next
-    /// [start](crate::Policy::successor).
+    /// [start](crate::Settings::successor).
     #[non_exhaustive]
     Superseded {
         /// The other instance.

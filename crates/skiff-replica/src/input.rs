@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
-use skiff_storage::{DiskSpace, Recovered, Remark, SnapshotInfo};
+use skiff_storage::{DiskSpace, Recovered, Remark, SnapshotInfo, StoreCause};
 use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
 
 #[cfg(doc)]
 use crate::job::Job;
 use crate::{
     error::{EntryPosition, NotKept, NotMended, Refused},
+    feed_task::FeedResult,
     machine::Opened,
     sessions::HoldChange,
     types::LinkId,
@@ -59,8 +60,8 @@ pub enum Input {
     WriteFailed {
         /// The failed write.
         write: WriteId,
-        /// Whether the store is unchanged and still usable.
-        recoverable: bool,
+        /// If it is [recoverable](StoreCause::is_recoverable), the replica retries the write.
+        cause: StoreCause,
         /// The error message.
         reason: String,
     },
@@ -162,6 +163,13 @@ pub enum Input {
         /// `Ok` once the checkpoint is durable.
         result: Result<(), String>,
     },
+    /// The driver has left out a [`Job::Checkpoint`]. The replica requests another one later.
+    CheckpointPostponed {
+        /// The last entry that the checkpoint would have covered.
+        index: Index,
+    },
+    /// Completes a [`Job::Feed`].
+    FeedTaskDone(FeedResult),
     /// The state machine failed to apply an entry and will apply no more.
     MachineFailed {
         /// The entry's index.

@@ -8,31 +8,12 @@ use skiff_transport::Envelope;
 use crate::{
     error::{Refused, ReplicaError},
     event::Event,
+    feed_task::FeedTask,
     machine::Checkpoint,
     types::{Chunk, LinkId},
 };
 
-/// A job and how to run it, from [`Replica::next_task`](crate::Replica::next_task). A task can be
-/// queued: it stays valid whatever the replica does meanwhile.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct Task {
-    /// The work to do.
-    pub job: Job,
-    /// Whether this is a [`Job::Write`] during a log repair, which may block like a [`Job::Mend`].
-    pub is_repair: bool,
-    /// Whether this is a [`Job::TakeSnapshot`] or [`Job::ReadPiece`] of a backup that must not be
-    /// stored. The driver reports the snapshot's size and checksum as usual, and produces its
-    /// content on demand for each read.
-    pub is_stream: bool,
-    /// Whether this is a [`Job::Checkpoint`] of a stopped replica. It only shortens the next start.
-    pub is_final: bool,
-    /// Whether this is a [`Job::Send`] that must not overtake the log entries sent before it. The
-    /// driver passes it to [`send_after_entries`](skiff_transport::Connection::send_after_entries).
-    pub follows_entries: bool,
-}
-
-/// Work for the driver, as part of a [`Task`].
+/// Work for the driver, from [`Replica::next_job`](crate::Replica::next_job).
 ///
 /// Jobs of one lane must run in the order polled. Lanes are independent: the replica withholds a
 /// job until its prerequisites are complete, for example a vote until it is durable. The driver
@@ -48,7 +29,7 @@ pub struct Task {
 /// | chunks | `KeepPiece`, `ForgetPieces` | `PieceKept` |
 /// | machine | `Capture`, `Restore` | `Captured`, `Restored` |
 /// | | `RestoreSnapshot` | `Restored` |
-/// | | `Checkpoint` | `Checkpointed` |
+/// | | `Checkpoint` | `Checkpointed`, `CheckpointPostponed` |
 /// | | `Digest` | `Digested` |
 /// | | `CloseMachine` | |
 /// | | `TakeSnapshot` (taking the view) | `SnapshotTaken` |
@@ -58,6 +39,7 @@ pub struct Task {
 /// | callers | `ReadReady`, `Respond`, `Refuse` | |
 /// | unordered | `Load`, `ReadPiece` | `Loaded`, `PieceRead` |
 /// | | `Describe` | `Responded` |
+/// | | `Feed` | `FeedTaskDone` |
 /// | | `Event`, `Stop` | |
 #[derive(Clone, Debug, PartialEq)]
 pub enum Job {
@@ -74,13 +56,17 @@ pub enum Job {
         link: LinkId,
         /// The message.
         envelope: Envelope,
+        /// Whether the message must not overtake the log entries sent before it. The driver then
+        /// uses [`send_after_entries`](skiff_transport::Connection::send_after_entries).
+        follows_entries: bool,
     },
     /// Close a connection and do not reconnect.
     Close {
         /// The connection.
         link: LinkId,
     },
-    /// Persist a change to the log, term or vote.
+    /// Persist a change to the log, term or vote. While the replica
+    /// [is repairing](crate::Replica::is_repairing), this may block like a [`Job::Mend`].
     Write(Write),
     /// Durably store a snapshot whose content is in memory.
     SaveSnapshot {
@@ -140,16 +126,20 @@ pub enum Job {
         node: NodeId,
     },
     /// [Checkpoint](crate::Applier::checkpoint) the state machine: make all applied entries durable
-    /// in it, together with the metadata and the client sessions.
+    /// in it, together with the metadata and the client sessions. Once the replica
+    /// [is stopped](crate::Replica::is_stopped), a checkpoint only shortens the next start.
     Checkpoint {
         /// The checkpoint metadata.
         mark: Box<Checkpoint>,
     },
-    /// Take a point-in-time [view](crate::Applier::view) of the state machine, then
+    /// Take a point-in-time [view](crate::Applier::view_for) of the state machine, then
     /// [write](crate::write_snapshot) it to the store in the background.
     TakeSnapshot {
         /// The snapshot's metadata. Its position is the last entry passed to the state machine.
         meta: Box<SnapshotMeta>,
+        /// Whether the snapshot is for a backup, and must not be stored. The driver reports its size
+        /// and checksum as usual, and produces its content on demand for each read.
+        is_stream: bool,
     },
     /// [Hash](crate::Applier::digest) the state. This can be slow and must not block urgent work.
     Digest {
@@ -179,7 +169,11 @@ pub enum Job {
         offset: u64,
         /// The maximum chunk size.
         bytes_max: usize,
+        /// Whether the snapshot was taken as a stream, and so is not in the store.
+        is_stream: bool,
     },
+    /// Read or store a part of a held feed, which members copy to each other.
+    Feed(Box<FeedTask>),
     /// [Apply](crate::Applier::apply) committed entries. Deliver responses for local tokens
     /// directly, and report those for [remote](crate::is_remote) tokens as `Responded`.
     Apply(Apply),

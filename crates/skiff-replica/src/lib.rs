@@ -10,6 +10,7 @@ mod context;
 mod data_fault;
 mod error;
 mod event;
+mod feed_task;
 mod input;
 mod job;
 mod level;
@@ -29,6 +30,7 @@ mod sessions;
 mod settings;
 mod sleep;
 mod snapshot;
+mod start;
 mod status;
 mod stored;
 mod taken_snapshot;
@@ -38,7 +40,7 @@ mod types;
 mod view;
 
 #[doc(hidden)]
-pub use apply::{CopiedChunk, FeedResult, FeedTask, OtherHolds};
+pub use apply::OtherHolds;
 #[doc(hidden)]
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
@@ -50,8 +52,9 @@ pub use error::{
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
 };
 pub use event::{Event, Refusal};
+pub use feed_task::{CopiedChunk, FeedResult, FeedTask};
 pub use input::{CommandMode, Input, LocalCommand, LocalRequest};
-pub use job::{Job, Task};
+pub use job::Job;
 pub use level::{FEATURE_LEVEL, MIN_PEER_LEVEL};
 pub use lineage::Lineage;
 #[doc(hidden)]
@@ -70,18 +73,21 @@ pub use machine::{
 #[doc(hidden)]
 pub use machine::{MachineResults, ResultsKey, Step};
 pub use notice::Notice;
-pub use policy::{Admission, Policy};
+pub use policy::Admission;
 pub use replica::Replica;
 #[doc(hidden)]
 pub use sessions::{Environment, RESTART_REJECTIONS};
 pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
-pub use settings::{CommandCheck, MachineFormat, MarkSettings, Settings, SnapshotSettings, Start};
+pub use settings::{
+    CommandCheck, CommandClass, MachineFormat, MarkSettings, Settings, SnapshotSettings,
+};
 pub use skiff_core as core;
 pub use skiff_core::{Apply, Index, Instant, LogTime, Position, Term, Token};
 pub use skiff_storage as storage;
 pub use skiff_storage::{InstanceId, Standing};
 pub use skiff_transport as transport;
 pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
+pub use start::Start;
 pub use status::{
     Conflict, Health, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus,
     Waiting,

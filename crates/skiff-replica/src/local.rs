@@ -6,7 +6,7 @@ use skiff_core::{self as core, Change, Instant, Node, NodeId, Raft, Token};
 use skiff_storage::{Identity, InstanceId, Standing};
 use skiff_transport::{Body, Envelope};
 
-use crate::{event::Event, job::Job, policy::Policy, sessions::Limits, settings::Settings};
+use crate::{event::Event, job::Job, sessions::Limits, settings::Settings};
 
 /// The Raft group of every envelope. A node runs one group.
 pub(crate) const GROUP: u64 = 0;
@@ -93,7 +93,6 @@ impl Timeouts {
 #[derive(Debug)]
 pub(crate) struct Local {
     pub(crate) settings: Settings,
-    pub(crate) policy: Policy,
     pub(crate) timeouts: Timeouts,
     pub(crate) identity: Identity,
     pub(crate) now: Instant,
@@ -101,14 +100,9 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(
-        now: Instant,
-        settings: Settings,
-        policy: Policy,
-        identity: Identity,
-    ) -> Self {
+    pub(crate) fn new(now: Instant, settings: Settings, identity: Identity) -> Self {
         let timeouts = Timeouts::new(settings.core.max_election_timeout);
-        Self { settings, policy, timeouts, identity, now, jobs: VecDeque::new() }
+        Self { settings, timeouts, identity, now, jobs: VecDeque::new() }
     }
 
     pub(crate) fn push(&mut self, job: Job) {

@@ -28,10 +28,14 @@ pub(crate) struct LogIo {
     latency: Latency,
     /// The host has reported that the disk does not complete writes.
     is_hung: bool,
-    /// The store's reason for the last failed write.
-    write_error: Option<String>,
-    /// The cause of that failure, if the driver reports causes.
-    failure_cause: Option<StoreCause>,
+    /// The last failed write.
+    failure: Option<WriteFailure>,
+}
+
+#[derive(Debug)]
+struct WriteFailure {
+    cause: StoreCause,
+    reason: String,
 }
 
 impl LogIo {
@@ -43,8 +47,7 @@ impl LogIo {
             growth: Growth::new(last),
             latency: Latency::default(),
             is_hung: false,
-            write_error: None,
-            failure_cause: None,
+            failure: None,
         }
     }
 
@@ -106,24 +109,21 @@ impl LogIo {
         self.space.written().into_iter().for_each(|event| local.emit(event));
     }
 
-    pub(crate) const fn set_failure_cause(&mut self, cause: StoreCause) {
-        self.failure_cause = Some(cause);
-    }
-
-    pub(crate) fn write_failed(&mut self, reason: String) {
-        self.write_error = Some(reason);
+    pub(crate) fn write_failed(&mut self, cause: StoreCause, reason: String) {
+        self.failure = Some(WriteFailure { cause, reason });
     }
 
     /// The core will retry a failed write. Returns an event for the first failure in a row.
     pub(crate) fn write_refused(&mut self, write: WriteId) -> Option<Event> {
-        let reason = self.write_error.clone().unwrap_or_default();
-        let cause = match self.failure_cause {
-            None | Some(StoreCause::NoSpace) => RefusalCause::NoSpace,
-            Some(StoreCause::NoDescriptors) => RefusalCause::NoDescriptors,
-            Some(StoreCause::FilesGone) => RefusalCause::FilesGone,
-            Some(StoreCause::HeldOpen | StoreCause::Unavailable) => RefusalCause::StoreBusy,
+        let failure = self.failure.as_ref()?;
+        let reason = failure.reason.clone();
+        let cause = match failure.cause {
+            StoreCause::NoSpace => RefusalCause::NoSpace,
+            StoreCause::NoDescriptors => RefusalCause::NoDescriptors,
+            StoreCause::FilesGone => RefusalCause::FilesGone,
+            StoreCause::HeldOpen | StoreCause::Unavailable => RefusalCause::StoreBusy,
             // These stop the node, and so never lead to a retry.
-            Some(StoreCause::Corrupt | StoreCause::Poisoned | StoreCause::Failed) => {
+            StoreCause::Corrupt | StoreCause::Poisoned | StoreCause::Failed => {
                 RefusalCause::StoreBusy
             }
         };
@@ -132,7 +132,8 @@ impl LogIo {
 
     /// The error to stop with after a write failed permanently.
     pub(crate) fn fatal_error(&mut self) -> ReplicaError {
-        store_failed(self.write_error.take().unwrap_or_else(|| "no reason was given".to_owned()))
+        let reason = self.failure.take().map(|failure| failure.reason);
+        store_failed(reason.unwrap_or_else(|| "no reason was given".to_owned()))
     }
 
     pub(crate) fn read_started(&mut self, load: LoadId, from: Index) {

@@ -141,7 +141,7 @@ pub trait StateMachine: Send + Sync + 'static {
         0
     }
 
-    /// The bytes that count towards a node's [quota](crate::Policy::quota_bytes). It is called
+    /// The bytes that count towards a node's [quota](crate::Settings::quota_bytes). It is called
     /// after each batch, so it must be cheap.
     fn quota_usage(&self) -> u64 {
         0

@@ -2,28 +2,24 @@
 
 use bytes::Bytes;
 use skiff_core::{Index, LogTime, Membership};
-use skiff_storage::{StoreCause, StoreReserve};
+use skiff_storage::StoreReserve;
 
 use crate::{
-    apply::{FeedResult, OtherHolds},
-    data_fault::DataFault,
-    machine::MachineResults,
-    sessions::FeedHold,
+    apply::OtherHolds, data_fault::DataFault, machine::MachineResults, sessions::FeedHold,
     types::MachineError,
 };
 #[cfg(doc)]
-use crate::{input::Input, policy::Policy};
+use crate::{input::Input, settings::Settings};
 
 /// A fact about the state machine, the application or the host, for
 /// [`Replica::notify`](crate::Replica::notify).
 ///
-/// Like an [`Input`], a notice is plain data, so an execution can be recorded and replayed. `Input`
-/// is exhaustive, so every new kind of input is a variant here.
+/// Like an [`Input`], a notice is plain data, so an execution can be recorded and replayed. Unlike
+/// one, it completes no job, and most notices change no more than a value.
 ///
 /// A notice that carries a state or a setting stays in force until the next one of its kind. A driver
 /// needs to send only the notices of the features that it offers.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Notice {
     /// The state machine's [timer](crate::Applier::timer). Send it once the state machine is open,
     /// and whenever a batch or a restore changes the timer, before the result of that job.
@@ -35,16 +31,16 @@ pub enum Notice {
     /// [`Input::Applied`].
     QuotaUsage(u64),
 
-    /// Changes the node's [priority](Policy::priority).
+    /// Changes the node's [priority](Settings::priority).
     Priority(u32),
-    /// Changes whether the node is a [last resort](Policy::last_resort).
+    /// Changes whether the node is a [last resort](Settings::last_resort).
     LastResort(bool),
     /// Whether the application can serve. While it cannot, the node avoids leadership.
     Available(bool),
     /// The application failed at its work as the leader. The node withdraws its priority for 100
     /// times `max_election_timeout`, and longer after repeated failures.
     LeaderTaskFailed,
-    /// Whether this node keeps its group [awake](Policy::sleep) while it leads. It takes effect with
+    /// Whether this node keeps its group [awake](Settings::sleep) while it leads. It takes effect with
     /// the next input.
     PreventSleep(bool),
 
@@ -72,21 +68,15 @@ pub enum Notice {
     /// such notice.
     #[doc(hidden)]
     Emitted { index: Index, bytes: u64 },
-    /// Internal. The driver has left out the checkpoint at this index. The replica requests another
-    /// one later.
-    #[doc(hidden)]
-    CheckpointPostponed(Index),
     /// Internal. Stored data is corrupt or displaced. If the finding is new, the replica saves its
     /// state in a full snapshot.
     #[doc(hidden)]
     DataFault(DataFault),
-    /// Internal. The result of a task for the copy of a held feed.
-    #[doc(hidden)]
-    FeedTaskDone(FeedResult),
     /// Internal. The holds that share the volume. They count from the next check of its space on.
     #[doc(hidden)]
     OtherHolds(OtherHolds),
-    /// Internal. The state of the store's own reserve. Send it before each [`Input::Room`].
+    /// Internal. The state of the store's own reserve. Send it with each measurement, and when a group
+    /// wakes, because the other groups draw on the same reserve.
     #[doc(hidden)]
     StoreReserve(StoreReserve),
     /// Internal; not a stable API. While a leader task may be running, the nanoseconds for which a
@@ -104,8 +94,4 @@ pub enum Notice {
     /// Internal. The number of groups on the host, which share the time for digests.
     #[doc(hidden)]
     HostedGroups(u64),
-    /// Internal. The cause of the next [`Input::WriteFailed`]. Without this notice, a refused write
-    /// counts as a lack of space.
-    #[doc(hidden)]
-    WriteFailureCause(StoreCause),
 }

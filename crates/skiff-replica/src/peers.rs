@@ -306,7 +306,8 @@ impl Peers {
 
     pub(crate) fn send(&self, link: LinkId, body: Body, local: &mut Local) {
         let to = self.links.claimed(link).map(|peer| peer.node).unwrap_or_default();
-        local.push(Job::Send { link, envelope: local.envelope(to, body) });
+        let envelope = local.envelope(to, body);
+        local.push(Job::Send { link, envelope, follows_entries: false });
     }
 
     /// Sends on the preferred connection to a node, or drops the message if there is none.

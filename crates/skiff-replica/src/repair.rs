@@ -135,7 +135,7 @@ impl Repair {
         let lacks_state = stored.lacks_state(local.id());
         if lacks_state {
             let index = snapshot.meta.position.index;
-            if is_alone || local.policy.forbid_replacement {
+            if is_alone || local.settings.forbid_replacement {
                 return Err(StartError::StateLost { index, cause: None });
             }
             local.emit(Event::Remark(Waiting::State { index }.to_string()));

@@ -56,13 +56,13 @@ use crate::{
     },
     pause::Pause,
     peers::recorded_successor,
-    policy::Policy,
     repair::RepairServer,
     requests::{Operation, Replay, Stage},
     sessions::Environment,
-    settings::{Settings, Start},
+    settings::Settings,
     sleep::Sleep,
     snapshot::Snapshots,
+    start::Start,
     status::{Health, PeerStatus, ShortTimeouts, Status},
 };
 
@@ -72,10 +72,10 @@ use crate::{
 ///
 /// 1. It passes each input to [`step`](Self::step), each notice to [`notify`](Self::notify), and
 ///    each local request to [`request`](Self::request).
-/// 2. It calls [`next_task`](Self::next_task) until that returns `None`, and runs the tasks.
+/// 2. It calls [`next_job`](Self::next_job) until that returns `None`, and runs the jobs.
 /// 3. It waits for the next input, or for the [`deadline`](Self::deadline).
 ///
-/// The same calls at the same instants yield the same tasks.
+/// The same calls at the same instants yield the same jobs.
 #[derive(Debug)]
 pub struct Replica {
     phase: Phase,
@@ -117,23 +117,9 @@ impl Replica {
     /// # Errors
     ///
     /// If the two do not belong together, data is missing, or the settings are invalid.
-    pub fn new(now: Instant, settings: Settings, start: Start) -> Result<Self, StartError> {
-        Self::with_policy(now, settings, Policy::default(), start)
-    }
-
-    /// Like [`new`](Self::new), with a policy.
-    ///
-    /// # Errors
-    ///
-    /// As for [`new`](Self::new).
-    pub fn with_policy(
-        now: Instant,
-        mut settings: Settings,
-        policy: Policy,
-        start: Start,
-    ) -> Result<Self, StartError> {
+    pub fn new(now: Instant, mut settings: Settings, start: Start) -> Result<Self, StartError> {
         settings.core.validate().map_err(core::StartError::from)?;
-        if policy.writes_environment {
+        if settings.writes_environment {
             // The leader must write an environment entry, which has its wall clock, before the
             // first command of its term. With a lower limit, that entry would never fit, and the
             // leader would refuse every command.
@@ -158,7 +144,7 @@ impl Replica {
         restart::check_version(&machine, settings.machine.version)?;
         let standing = identity.standing;
         let name = identity.name.clone();
-        let mut local = Local::new(now, settings, policy, identity);
+        let mut local = Local::new(now, settings, identity);
         // Remarks are findings from opening the store, such as a torn write or a corrupt snapshot.
         for text in log.remarks.iter().map(ToString::to_string).chain(remarks) {
             local.emit(Event::Remark(text));
@@ -313,14 +299,14 @@ impl Replica {
         }
         self.cx.requests.trim();
         // This comes last, because the checks above may have created work.
-        if self.cx.local.policy.sleep {
+        if self.cx.local.settings.sleep {
             self.check_sleep();
         }
     }
 
     #[inline]
     fn write_environment(&mut self) {
-        if self.cx.local.policy.writes_environment
+        if self.cx.local.settings.writes_environment
             && let Some(member) = self.phase.member()
         {
             self.environment.append_if_due(member, &self.cx);
@@ -456,6 +442,12 @@ impl Replica {
     #[must_use]
     pub const fn is_repairing(&self) -> bool {
         matches!(self.phase, Phase::Repairing(_))
+    }
+
+    /// Whether the replica has stopped. The jobs that it queued before may still be outstanding.
+    #[must_use]
+    pub const fn is_stopped(&self) -> bool {
+        matches!(self.phase, Phase::Stopped)
     }
 
     /// Whether the driver should [delete](skiff_storage::SnapshotStore::remove_initial) the initial

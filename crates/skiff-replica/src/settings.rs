@@ -1,25 +1,19 @@
-//! A replica's configuration and the persistent state that it starts from.
+//! A replica's configuration.
 //!
 //! An *instance* is one lifetime of a cluster: each bootstrap, restore or recovery creates a new
-//! instance ID. The *genesis* is a bootstrapped instance's initial snapshot, at index 1. It has the
-//! first state and the first members, the *founders*. A node is *lost* if its data is stale or
-//! beyond repair, so that it must rejoin under a new node ID.
-//!
-//! A *digest* is a hash of the state, which members compare to detect divergence. A *feed hold*
-//! keeps log entries for a consumer of the change feed. *Log time* is the clock that leaders record
-//! in entries.
+//! instance ID. A *digest* is a hash of the state, which members compare to detect divergence. A
+//! *feed hold* keeps log entries for a consumer of the change feed.
+
+use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use skiff_core::{Config, Index, Membership, NodeId};
-use skiff_storage::{
-    Identity, OnLostData, Recovered, Remark, SnapshotInfo, SnapshotMeta, SnapshotStore, Standing,
-    StoreError,
-};
+use skiff_core::{Config, NodeId};
+use skiff_storage::Successor;
 
 use crate::{
-    error::StartError,
     level::{FEATURE_LEVEL, MIN_PEER_LEVEL},
-    machine::{Encoded, Opened, Snapshots},
+    machine::{Encoded, Snapshots, StateMachine},
+    policy::Admission,
     types::{GENESIS_BYTES, catch},
 };
 
@@ -60,7 +54,13 @@ pub struct Settings {
     pub machine: MachineFormat,
     /// Checks every command before it is forwarded or appended.
     pub check: CommandCheck,
-    /// The largest initial state, in bytes, sent in one message. A larger one is sent in chunks.
+    /// Describes a command. It decodes the command, so the common path avoids it.
+    pub classify: fn(&Bytes) -> CommandClass,
+    /// Whether a command has an extended encoding, which raises the feature level in use to 3.
+    pub is_extended: fn(&Bytes) -> bool,
+    /// The largest initial state, in bytes, sent in one message. A larger one is sent in chunks, and
+    /// stored by a [`Job::TakeSnapshot`](crate::Job::TakeSnapshot), so the driver may truncate a
+    /// capture beyond this size.
     pub genesis_bytes: usize,
     /// The byte limit for commands that are waiting for a leader or for its response.
     pub waiting_bytes: usize,
@@ -82,6 +82,64 @@ pub struct Settings {
     /// The most entries between comparisons of the members' digests, which time also makes due.
     /// `None`: only on request.
     pub compare_every: Option<u64>,
+    /// Overrides the admission policy that the cluster was created with.
+    pub admission: Option<Admission>,
+    /// The node never creates a cluster, alone or with its peers.
+    pub forbid_bootstrap: bool,
+    /// An empty node does not ask to replace the member that has its name or address.
+    pub forbid_replacement: bool,
+    /// The most log, in bytes, retained for a slow member. `None`: 128 MiB or twice the newest
+    /// snapshot, whichever is more.
+    pub retained_log_bytes: Option<u64>,
+    /// The most log, in bytes, retained for [feed holds](crate::Notice::FeedHolds).
+    pub feed_hold_bytes: u64,
+    /// The node compacts its log after storing a [stub](skiff_storage::SnapshotMeta::is_stub), and
+    /// stores a full snapshot only while one is needed. The state machine must be durable.
+    pub snapshots_on_demand: bool,
+    /// The driver guarantees that the commands of local calls decode, so the replica checks only
+    /// those that arrive over a connection.
+    pub local_commands_checked: bool,
+    /// Nanoseconds without progress after which the state machine is
+    /// [stalled](crate::Event::MachineStalled). `None`: never.
+    pub stall_timeout: Option<u64>,
+    /// See [`Raft::set_commit_interval`](skiff_core::Raft::set_commit_interval).
+    pub commit_interval: u64,
+    /// Enables leases; see [`Raft::enable_leases`](skiff_core::Raft::enable_leases).
+    pub lease_drift_ppm: Option<u32>,
+    /// A leader transfers leadership to a fit voter whose priority is higher than its own.
+    pub priority: u32,
+    /// The node is the last choice as a successor, and transfers leadership as soon as it can.
+    pub last_resort: bool,
+    /// The node confirms once per `max_election_timeout` that its state is current, so that
+    /// bounded-staleness reads work for a while without a quorum. A priority implies it.
+    pub track_staleness: bool,
+    /// As the leader, the node refuses commands that do not [free space](StateMachine::frees_space)
+    /// while its [usage](crate::Notice::QuotaUsage) plus unapplied entries reach this size.
+    pub quota_bytes: Option<u64>,
+    /// The store's [successor](skiff_storage::LogStore::successor). Unless it is overridden, the
+    /// node starts as [superseded](crate::Event::Superseded).
+    pub successor: Option<Successor>,
+    /// An idle group stops its timers, and a busy one omits the messages that its entries make
+    /// redundant. All members must set this, and the transport must report a silent connection as
+    /// down. It turns `track_staleness` off, whose reads would be work.
+    pub sleep: bool,
+    /// The group's number on its host. It has no effect on the protocol.
+    pub group: Option<u64>,
+    /// The bits of a state machine version that are flags, which a higher version does not imply.
+    /// A command waits until every member has the flags of its required version.
+    pub version_flags: u32,
+    /// See [`StateMachine::READS_ENVIRONMENT`].
+    pub writes_environment: bool,
+    /// Whether the state machine has [`StateMachine::IS_REJECTION`].
+    pub compares_rejections: bool,
+    /// The node stops if its [rejections](StateMachine::IS_REJECTION) differ from a majority's.
+    pub stop_on_divergence: bool,
+    /// The nanoseconds for which new nodes must agree before they create a cluster, and after which a
+    /// member without a leader first campaigns, if that is less than the election timeout.
+    pub startup_delay: Option<u64>,
+    /// A hash of the state machine's initial state, if that was imported. The node then creates a
+    /// cluster only with peers that have the same hash.
+    pub imported_state: Option<NonZeroU64>,
 }
 
 /// When a persistent state machine is checkpointed.
@@ -164,6 +222,8 @@ impl Settings {
             fresh_node: NodeId(instance_seed.rotate_left(64)),
             machine: MachineFormat::of::<M>(),
             check: check::<M::Command>,
+            classify: classify::<M>,
+            is_extended: M::Command::is_extended,
             genesis_bytes: GENESIS_BYTES,
             waiting_bytes: 64 << 20,
             remote_bytes: 64 << 20,
@@ -174,13 +234,62 @@ impl Settings {
             snapshots: SnapshotSettings::default(),
             marks: MarkSettings::of::<M>(),
             compare_every: Some(1 << 20),
+            admission: None,
+            forbid_bootstrap: false,
+            forbid_replacement: false,
+            retained_log_bytes: None,
+            feed_hold_bytes: 0,
+            snapshots_on_demand: false,
+            local_commands_checked: false,
+            stall_timeout: None,
+            commit_interval: 0,
+            lease_drift_ppm: None,
+            priority: 0,
+            last_resort: false,
+            track_staleness: false,
+            quota_bytes: None,
+            successor: None,
+            sleep: false,
+            group: None,
+            version_flags: 0,
+            writes_environment: M::READS_ENVIRONMENT,
+            compares_rejections: M::IS_REJECTION.is_some(),
+            stop_on_divergence: false,
+            startup_delay: None,
+            imported_state: None,
         }
+    }
+
+    pub(crate) const fn tracks_staleness(&self) -> bool {
+        (self.track_staleness || self.priority > 0) && !self.sleep
+    }
+
+    pub(crate) fn class_of(&self, command: &Bytes) -> CommandClass {
+        (self.classify)(command)
     }
 }
 
 /// Validates a command. The bytes are untrusted, so a panic in the decoder only rejects them.
 fn check<C: Encoded>(bytes: &Bytes) -> Result<(), String> {
     catch(|| Ok(C::check(bytes)?)).map_err(|error| error.reason)
+}
+
+/// The state machine's description of a command.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommandClass {
+    /// See [`StateMachine::required_version`].
+    pub required_version: u32,
+    /// See [`StateMachine::frees_space`].
+    pub frees_space: bool,
+}
+
+fn classify<M: StateMachine>(bytes: &Bytes) -> CommandClass {
+    let class = catch(|| {
+        let command = M::Command::decode(bytes)?;
+        let required_version = M::required_version(&command);
+        Ok(CommandClass { required_version, frees_space: M::frees_space(&command) })
+    });
+    class.unwrap_or(CommandClass { required_version: M::VERSION, frees_space: false })
 }
 
 /// The format of a state machine's data in a snapshot.
@@ -197,121 +306,6 @@ impl MachineFormat {
     #[must_use]
     pub fn of<M: Snapshots>() -> Self {
         Self { version: M::VERSION, codec: M::CODEC.to_owned() }
-    }
-}
-
-/// The contents of the store and the state machine at startup.
-#[derive(Clone, Debug, Default)]
-pub struct Start {
-    /// The node and cluster that own the data.
-    pub identity: Identity,
-    /// The recovered log.
-    pub log: Recovered,
-    /// The latest intact snapshot.
-    pub snapshot: Option<SnapshotInfo>,
-    /// The cluster's initial snapshot and its content, if available.
-    pub genesis: Option<(SnapshotMeta, Bytes)>,
-    /// The cluster's initial membership, if known.
-    pub founders: Option<Membership>,
-    /// Notices about unusable snapshots.
-    pub remarks: Vec<String>,
-    /// The state machine's contents on opening.
-    pub machine: Opened,
-}
-
-impl Start {
-    /// Loads the latest intact snapshot and the cluster's initial snapshot. May block.
-    ///
-    /// # Errors
-    ///
-    /// If the store fails. A corrupt snapshot is skipped, and never modified or deleted.
-    pub fn of(
-        identity: Identity,
-        log: Recovered,
-        snapshots: &dyn SnapshotStore,
-        machine: Opened,
-    ) -> Result<Self, StoreError> {
-        // A corrupt snapshot is skipped, because an older one may still cover the start of the log;
-        // `base_snapshot` checks that later. A lost node skips a snapshot after any error: it will
-        // not load the state, and uses a snapshot only to find its former cluster.
-        let is_lost = identity.standing == Standing::Lost;
-        let is_tolerated =
-            |error: &StoreError| is_lost || matches!(error, StoreError::Corrupt { .. });
-        let mut start = Self { identity, log, machine, ..Self::default() };
-        // The positions are in ascending order, so the loop tries the newest snapshot first.
-        let positions = snapshots.positions()?;
-        for position in positions.iter().rev() {
-            let examined = snapshots.open(*position).and_then(|source| {
-                source.verify()?;
-                Ok(source.info().clone())
-            });
-            let instance = start.identity.instance;
-            match examined {
-                // Left over from an earlier attempt to join another instance. A node that has no
-                // instance yet accepts any snapshot.
-                Ok(info) if instance.is_some_and(|ours| ours != info.meta.instance) => {}
-                Ok(info) => {
-                    start.snapshot = Some(info);
-                    break;
-                }
-                Err(error) if is_tolerated(&error) => start.remarks.push(error.to_string()),
-                Err(error) => return Err(error),
-            }
-        }
-        // The genesis is read even if a newer snapshot exists, because a member sends it to joining
-        // nodes. The node can run without it: they then receive the newest snapshot in chunks.
-        if let Some(first) = positions.first().filter(|position| position.index == Index(1)) {
-            let source = snapshots.open(*first);
-            let read = source.and_then(|source| {
-                let meta = &source.info().meta;
-                if start.identity.instance.is_some_and(|ours| ours != meta.instance) {
-                    return Ok(None);
-                }
-                // The founders are kept even if the content is too large or corrupt. They tell a
-                // founder that has yet to join from a voter that has lost its data. `open` has
-                // verified the metadata, and `read_whole` verifies the content.
-                start.founders = Some(meta.membership.clone());
-                // The content stays in memory and is sent in one message, so its size is limited.
-                // This function has no `Settings`, and uses the default limit. `Bootstrap::finish`
-                // later drops content above a lower `genesis_bytes`.
-                let is_small = source.info().size <= GENESIS_BYTES as u64;
-                let content = if is_small { Some(source.read_whole()?) } else { None };
-                Ok(content.map(|content| (source.info().meta.clone(), content)))
-            });
-            match read {
-                Ok(genesis) => start.genesis = genesis,
-                Err(error) if is_tolerated(&error) => start.remarks.push(error.to_string()),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(start)
-    }
-
-    /// Marks a member as [lost](Standing::Lost) if no snapshot covers the start of its log and
-    /// `on_lost_data` allows rejoining. Otherwise changes nothing.
-    #[must_use]
-    pub fn or_lost(mut self, on_lost_data: OnLostData) -> Self {
-        let is_member = self.identity.standing == Standing::Member;
-        if is_member
-            && on_lost_data == OnLostData::Mend
-            && let Err(error) = self.base_snapshot()
-        {
-            self.identity.standing = Standing::Lost;
-            let remarks = vec![Remark::Other(error.to_string())];
-            self.log = Recovered { remarks, ..Recovered::default() };
-        }
-        self
-    }
-
-    /// The snapshot that covers all entries before the start of the log.
-    pub(crate) fn base_snapshot(&self) -> Result<&SnapshotInfo, StartError> {
-        let name = || self.identity.name.clone();
-        let snapshot =
-            self.snapshot.as_ref().ok_or_else(|| StartError::NoSnapshot { name: name() })?;
-        if snapshot.meta.position.index < self.log.base.index {
-            return Err(StartError::Gap { log: self.log.base, snapshot: snapshot.meta.position });
-        }
-        Ok(snapshot)
     }
 }
 

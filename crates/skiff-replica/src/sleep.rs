@@ -203,7 +203,7 @@ pub(crate) const fn is_work(body: &Body) -> bool {
 /// waking the group.
 pub(crate) fn may_fall_asleep(cx: &Context) -> bool {
     let links = cx.links();
-    cx.local.policy.sleep
+    cx.local.settings.sleep
         && cx.requests.len() == 0
         && links.open().all(|link| links.peer(link).is_some())
 }

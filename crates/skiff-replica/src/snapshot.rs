@@ -116,14 +116,6 @@ impl Snapshots {
         self.sender.list().collect()
     }
 
-    pub(crate) const fn is_streaming(&self) -> bool {
-        self.backups.is_streaming()
-    }
-
-    pub(crate) fn reads_stream(&self, id: u64) -> bool {
-        self.backups.reads_stream(id)
-    }
-
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let all = [
             self.sender.deadline(),
@@ -224,8 +216,7 @@ impl Snapshots {
         let displaces = self.being_read().any(is_older);
         // If the disk cannot fit the snapshot, a backup reads it straight from the state machine.
         // Such a stream writes no file, so it displaces none. It cannot have the genesis's format.
-        let streams = cx.local.policy.stream_backups
-            && member.submitted() > GENESIS.index
+        let streams = member.submitted() > GENESIS.index
             && self.backups.awaits_backup()
             && !self.schedule.can_store(cx.space());
         let may_start = self.schedule.may_start(is_requested, cx.local.now);
@@ -251,7 +242,7 @@ impl Snapshots {
         self.schedule.started(position, !streams, cx.local.now);
         self.backups.set_streaming(streams);
         if streams {
-            return cx.local.push(Job::TakeSnapshot { meta });
+            return cx.local.push(Job::TakeSnapshot { meta, is_stream: true });
         }
         self.rescue.snapshot_started(cx.space());
         // A checkpoint syncs a durable state machine's own files. Without free space it stalls or
@@ -260,7 +251,7 @@ impl Snapshots {
             member.checkpoint_all(&mut cx.local);
         }
         cx.local.emit(Event::SnapshotStarted { position });
-        cx.local.push(Job::TakeSnapshot { meta });
+        cx.local.push(Job::TakeSnapshot { meta, is_stream: false });
         // The log is compacted only up to a durable state machine's checkpoint.
         member.checkpoint(&mut cx.local);
     }
@@ -340,9 +331,9 @@ impl Snapshots {
                     // The space may have returned already, and a sleeping group measures rarely.
                     self.space_measured(cx.space());
                 }
-                // The waiters get the error. If the driver can serve a stream, backups keep waiting
-                // instead, and `serve_waiters` tries again for them.
-                self.backups.refuse_waiters(&reason, cx.local.policy.stream_backups, cx);
+                // The waiters get the error. Backups keep waiting instead, and `serve_waiters` tries
+                // a stream for them.
+                self.backups.refuse_waiters(&reason, true, cx);
                 self.serve_waiters(false, member, cx);
                 cx.local.emit(Event::SnapshotAborted { position, reason });
                 if self.rescue.is_due() {
@@ -372,7 +363,7 @@ impl Snapshots {
         let entries = cx.space().without_padding(limit).try_into().unwrap_or(usize::MAX);
         let newest = self.newest().meta.position.index;
         let mut released = member.raft.limit_retained_log(entries);
-        if !cx.local.policy.snapshots_on_demand || !self.schedule.is_due(member.submitted(), cx) {
+        if !cx.local.settings.snapshots_on_demand || !self.schedule.is_due(member.submitted(), cx) {
             // The log after the newest snapshot stays in any case.
             released = released.min(newest);
         } else if released > newest {
@@ -414,10 +405,9 @@ fn meta_at(point: core::SnapshotPoint, member: &Member, cx: &Context) -> Option<
     Some(meta_with_time(point, time, cx))
 }
 
-/// The metadata for storing the genesis again, if that is still the state and the driver can write
-/// its format.
+/// The metadata for storing the genesis again, if that is still the state.
 fn genesis_meta(point: core::SnapshotPoint, cx: &Context) -> Option<SnapshotMeta> {
-    let can_store = point.position == GENESIS && cx.local.policy.stream_genesis;
+    let can_store = point.position == GENESIS;
     can_store.then(|| meta_with_time(point, LogTime::ZERO, cx))
 }
 

@@ -123,9 +123,9 @@ pub struct Health {
     pub replaying: bool,
     /// The index at which the replay ends, while it lasts and that index is known.
     pub replay_end: Option<Index>,
-    /// The node's [priority](crate::Policy::priority).
+    /// The node's [priority](crate::Settings::priority).
     pub priority: u32,
-    /// Whether the node is a [last resort](crate::Policy::last_resort).
+    /// Whether the node is a [last resort](crate::Settings::last_resort).
     pub last_resort: bool,
     /// Whether the application [cannot serve](crate::Notice::Available).
     pub unavailable: bool,
@@ -161,7 +161,7 @@ pub struct Health {
     pub reached: BTreeMap<String, NodeId>,
     /// Why the node at a dialled address was rejected.
     pub rejections: BTreeMap<String, String>,
-    /// The node's [quota](crate::Policy::quota_bytes).
+    /// The node's [quota](crate::Settings::quota_bytes).
     pub quota_bytes: Option<u64>,
     /// The feed holds, in order of name.
     pub feed_holds: Vec<HeldLog>,

@@ -19,7 +19,6 @@ use crate::{
     log_io::LogIo,
     machine::{Opened, Stateless},
     peers::Peer,
-    policy::Policy,
     settings::Settings,
     stored::Stored,
     types::LinkId,
@@ -29,10 +28,7 @@ use crate::{
 pub(crate) fn context() -> Context {
     let settings = Settings::new::<Stateless>(Config::new(NodeId(1)), 1, 1);
     let identity = Identity { node: NodeId(1), name: "n1".into(), ..Identity::default() };
-    Context::new(
-        Local::new(Instant(0), settings, Policy::default(), identity),
-        LogIo::new(Index(0)),
-    )
+    Context::new(Local::new(Instant(0), settings, identity), LogIo::new(Index(0)))
 }
 
 pub(crate) fn peer(node: u64) -> Peer {

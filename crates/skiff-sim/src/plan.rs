@@ -80,9 +80,9 @@ pub struct SimPlan {
     pub knobs: Knobs,
     /// The enabled protocol features.
     pub features: BTreeSet<Feature>,
-    /// [`Policy::stall_timeout`](skiff_replica::Policy::stall_timeout).
+    /// [`Settings::stall_timeout`](skiff_replica::Settings::stall_timeout).
     pub stall_timeout: Option<u64>,
-    /// [`Policy::commit_interval`](skiff_replica::Policy::commit_interval).
+    /// [`Settings::commit_interval`](skiff_replica::Settings::commit_interval).
     pub commit_interval: u64,
     /// The faults and operators' requests, each with its start time.
     pub actions: Vec<(u64, Action)>,

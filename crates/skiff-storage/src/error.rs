@@ -200,6 +200,21 @@ pub enum StoreCause {
     Failed,
 }
 
+impl StoreCause {
+    /// Whether the operation had no effect and the store remains usable.
+    #[must_use]
+    pub const fn is_recoverable(self) -> bool {
+        match self {
+            Self::NoSpace
+            | Self::NoDescriptors
+            | Self::HeldOpen
+            | Self::FilesGone
+            | Self::Unavailable => true,
+            Self::Corrupt | Self::Poisoned | Self::Failed => false,
+        }
+    }
+}
+
 fn at_index(index: Option<Index>) -> String {
     index.map(|index| format!(" (log index {index})")).unwrap_or_default()
 }
@@ -261,12 +276,6 @@ impl StoreError {
     /// Returns `true` if the operation had no effect and the store remains usable.
     #[must_use]
     pub const fn is_recoverable(&self) -> bool {
-        use StoreCause::{
-            Corrupt, Failed, FilesGone, HeldOpen, NoDescriptors, NoSpace, Poisoned, Unavailable,
-        };
-        match self.classify() {
-            NoSpace | NoDescriptors | HeldOpen | FilesGone | Unavailable => true,
-            Corrupt | Poisoned | Failed => false,
-        }
+        self.classify().is_recoverable()
     }
 }

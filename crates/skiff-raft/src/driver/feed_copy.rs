@@ -22,7 +22,7 @@ mod chunk;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use skiff_replica::{
-    CopiedChunk, FeedResult, FeedTask, Index, InstanceId, Notice,
+    CopiedChunk, FeedResult, FeedTask, Index, Input, InstanceId,
     storage::{FeedStore, StoreError},
     transport::{FeedChunk, FeedFetch},
 };
@@ -48,7 +48,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_TIME: Duration = Duration::from_millis(100);
 
 impl Driver {
-    /// Starts a task of the replica in the background. Its result arrives as a notice, even after a
+    /// Starts a task of the replica in the background. Its result arrives as an input, even after a
     /// failure, because the replica counts the task as in flight until then. All tasks run as
     /// `workers`, for which `Node::stop` waits, so none uses the files after a successful stop.
     pub(super) fn run_feed_task(&self, task: FeedTask) {
@@ -80,7 +80,7 @@ impl Driver {
                 let store = self.storage.feed();
                 self.storage.workers().spawn_blocking(move || {
                     let result = FeedResult::HistoryMeasured(segment_sizes(&*store));
-                    mailbox.notify(Notice::FeedTaskDone(result));
+                    mailbox.input(Input::FeedTaskDone(result));
                 });
             }
             // The other side of a copy: a peer has asked this node for a chunk.
@@ -98,7 +98,7 @@ impl Driver {
                         Some(turns) => read_in_turn(turns, read).await,
                         None => read.await,
                     };
-                    mailbox.notify(Notice::FeedTaskDone(FeedResult::Read { peer, chunk }));
+                    mailbox.input(Input::FeedTaskDone(FeedResult::Read { peer, chunk }));
                 });
             }
         }
@@ -109,7 +109,7 @@ impl Driver {
         let store = self.storage.feed().copies();
         let mailbox = self.mailbox.clone();
         self.storage.workers().spawn_blocking(move || {
-            mailbox.notify(Notice::FeedTaskDone(job(store.as_deref())));
+            mailbox.input(Input::FeedTaskDone(job(store.as_deref())));
         });
     }
 }

@@ -1,7 +1,7 @@
 //! Hands each of the replica's jobs to a component.
 //!
 //! The *replica* is the node's logic without I/O. It queues a `Job` for each action, and gets
-//! results back as `Input`s. A `Task` is a job with flags that say how to run it. The driver also
+//! results back as `Input`s. The driver also
 //! sends the heartbeats, so it waits for no job. It handles status requests, events and the stop
 //! itself, and passes the other jobs to these:
 //!
@@ -20,7 +20,7 @@ use std::{mem, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Event, Input, Job, Notice, Outcome, Refused, Task,
+    Event, Input, Job, Notice, Outcome, Refused,
     core::Run,
     storage::{LogStore, Successor},
 };
@@ -37,19 +37,16 @@ impl Driver {
         // The entries of a write or an apply job arrive here, shared with the log and not copied.
         let mut entries = Run::default();
         loop {
-            let task = self.replica.next_shared_task(&mut entries);
+            let job = self.replica.next_shared_job(&mut entries);
             // Handles read the leadership and the read lease without asking the driver, so publish
             // them before the job runs. For example, the lease must be withdrawn before the message
             // that ends it is sent.
             self.publisher.publish(&self.replica);
-            if let Some(task) = task {
-                self.run_task(task, &mut entries);
+            if let Some(job) = job {
+                self.run_job(job, &mut entries);
             } else if !self.update_leader_tasks() {
                 break;
             }
-        }
-        while let Some(task) = self.replica.next_feed_task() {
-            self.run_feed_task(task);
         }
         // The groups of a host share one disk, so each limits its feed holds by those of the
         // others.
@@ -68,16 +65,16 @@ impl Driver {
     ///
     /// `entries` has the entries of a `Job::Write` or a `Job::Apply`, and is left empty.
     #[inline]
-    fn run_task(&mut self, task: Task, entries: &mut Run) {
-        match task.job {
+    fn run_job(&mut self, job: Job, entries: &mut Run) {
+        match job {
             Job::Connect { link, address } => {
                 let failure = self.network.connect(link, &address);
                 self.step_if(failure);
             }
-            Job::Send { link, envelope } if task.follows_entries => {
+            Job::Send { link, envelope, follows_entries: true } => {
                 self.network.send_after_entries(link, envelope);
             }
-            Job::Send { link, envelope } => {
+            Job::Send { link, envelope, follows_entries: false } => {
                 self.network.send(link, envelope, self.now, &self.replica)
             }
             Job::Close { link } => self.network.close(link),
@@ -86,8 +83,8 @@ impl Driver {
                 if let (Some(last), Some(raft)) = (entries.last(), self.replica.raft()) {
                     self.telemetry.metrics().sent(last.index, raft.is_leader());
                 }
-                let result =
-                    self.storage.write(write, mem::take(entries), task.is_repair, self.now);
+                let is_repair = self.replica.is_repairing();
+                let result = self.storage.write(write, mem::take(entries), is_repair, self.now);
                 self.step_if(result);
             }
             Job::SaveSnapshot { meta, content } => {
@@ -131,9 +128,10 @@ impl Driver {
             // The next three jobs handle the chunks of a snapshot that is received or sent.
             Job::KeepPiece(chunk) => self.storage.store_chunk(chunk),
             Job::ForgetPieces => self.storage.discard_chunks(),
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                self.storage.read_chunk(transfer, position, offset, bytes_max, task.is_stream);
+            Job::ReadPiece { transfer, position, offset, bytes_max, is_stream } => {
+                self.storage.read_chunk(transfer, position, offset, bytes_max, is_stream);
             }
+            Job::Feed(task) => self.run_feed_task(*task),
 
             Job::Apply(apply) => {
                 // The reply channels travel with the batch, so that the state machine's task can
@@ -157,7 +155,8 @@ impl Driver {
             // unless the replica honours none of the holds.
             Job::Checkpoint { mark } => {
                 let ignores_holds = self.replica.ignores_feed_holds();
-                self.submit(Work::Checkpoint { mark, is_final: task.is_final, ignores_holds });
+                let is_final = self.replica.is_stopped();
+                self.submit(Work::Checkpoint { mark, is_final, ignores_holds });
             }
             // Hashes the state, so that the nodes can detect divergence.
             Job::Digest { index } => self.submit(Work::Digest { index }),
@@ -166,12 +165,12 @@ impl Driver {
                 self.machine.close_diverged(index, reason, self.now);
             }
             // A backup that cannot be stored is served straight from the state machine.
-            Job::TakeSnapshot { meta } if task.is_stream => {
+            Job::TakeSnapshot { meta, is_stream: true } => {
                 let log = self.storage.reader();
                 let streams = self.storage.streams().clone();
                 self.submit(Work::StreamSnapshot { meta, log, streams });
             }
-            Job::TakeSnapshot { meta } => {
+            Job::TakeSnapshot { meta, is_stream: false } => {
                 let log = self.storage.reader();
                 self.submit(Work::TakeSnapshot { meta, log });
             }

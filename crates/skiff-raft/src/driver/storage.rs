@@ -56,7 +56,7 @@ use self::{
     data_size::DataSize, disk_lane::DiskLane, snapshot_task::SnapshotTask, write_times::WriteTimes,
 };
 use super::{
-    mailbox::{EntriesReply, Mailbox, Message},
+    mailbox::{EntriesReply, Mailbox},
     shutdown::SNAPSHOT_TIMEOUT,
     workers::Workers,
 };
@@ -489,12 +489,8 @@ impl Storage {
     }
 }
 
-/// `Input::WriteFailed` cannot gain a field for the cause, so a notice precedes it.
 fn report_failed_write(write: WriteId, error: &StoreError, mailbox: &Mailbox) {
-    let recoverable = error.is_recoverable();
-    let failure = Input::WriteFailed { write, recoverable, reason: error.to_string() };
-    let cause = Notice::WriteFailureCause(error.classify());
-    mailbox.put_all(&mut vec![Message::Notice(cause), Message::Input(failure)]);
+    mailbox.input(Input::WriteFailed { write, cause: error.classify(), reason: error.to_string() });
 }
 
 const fn load_error(error: &StoreError) -> LoadError {

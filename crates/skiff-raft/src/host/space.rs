@@ -13,7 +13,7 @@ use std::{
 use skiff_replica::{
     Input,
     core::WriteId,
-    storage::{DiskSpace, StoreError, StoreReserve},
+    storage::{DiskSpace, StoreCause, StoreError, StoreReserve},
 };
 
 use super::{hosting::Hosting, periodic, trim::Trimmer};
@@ -128,6 +128,7 @@ fn fail(host: &Hosting, error: &StoreError) {
     for running in lock(&host.register).groups.values().flatten() {
         let write = WriteId::default();
         let reason = error.to_string();
-        running.stopper.mailbox.input(Input::WriteFailed { write, recoverable: false, reason });
+        let cause = StoreCause::Failed;
+        running.stopper.mailbox.input(Input::WriteFailed { write, cause, reason });
     }
 }

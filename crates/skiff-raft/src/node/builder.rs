@@ -11,8 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Encoded, InstanceId, MachineError, Policy, Queries, Snapshots, State, Stateless,
-    transport::Transport,
+    Encoded, InstanceId, MachineError, Queries, Snapshots, State, Stateless, transport::Transport,
 };
 
 use super::{Node, events::Events};
@@ -322,9 +321,6 @@ impl<M: Snapshots> Idle<M> {
     fn into_startup(self) -> Startup {
         let Self { builder, events, joined } = self;
         let Builder { options, machine, transport, persistence, hooks, group, .. } = builder;
-        let mut policy = Policy::new::<M>();
-        policy.local_commands_checked = M::Command::ENCODE_CHECKS;
-        policy.version_flags = machine.machine_type.version_flags;
         Startup {
             options,
             machine,
@@ -334,7 +330,6 @@ impl<M: Snapshots> Idle<M> {
             hooks,
             events,
             joined,
-            policy,
             is_init: false,
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skiff_replica::{
-    Input, Policy, Settings,
+    Input, Settings,
     core::{Config, NodeId},
     storage::OnLostData,
 };
@@ -21,48 +21,33 @@ const COMMIT_INTERVAL: u64 = 2_000_000;
 const GROUP_TURN_BYTES: usize = 128 << 10;
 
 /// Copies the options into the replica's configuration. `payload_max` is the largest payload of one
-/// message on the transport. For a group, `reserve_group` must have set `policy.group`.
-///
-/// `Settings` and `Policy` are two parts of one configuration. `Settings` is a public struct that
-/// cannot gain fields without breaking its users, so further options are in `Policy`. The flags
-/// that are always set here are off by default, for other drivers of the replica.
-pub(super) fn configure(
-    settings: &mut Settings,
-    policy: &mut Policy,
-    options: &Options,
-    payload_max: usize,
-) {
-    // This driver can stream from the state machine: a backup that needs no snapshot file, and a
-    // *genesis*, the cluster's initial snapshot, that is too large for one message.
-    policy.stream_backups = true;
-    policy.stream_genesis = true;
-    policy.snapshots_on_demand = options.snapshots_on_demand;
-    policy.stall_timeout = options.stall_timeout.map(nanos);
+/// message on the transport. For a group, `settings.group` must be set.
+pub(super) fn configure(settings: &mut Settings, options: &Options, payload_max: usize) {
+    settings.snapshots_on_demand = options.snapshots_on_demand;
+    settings.stall_timeout = options.stall_timeout.map(nanos);
     // Under load, the next entries carry the commit index, which saves a message. The cap keeps
     // that delay well below a heartbeat interval, however short that is.
-    policy.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
-    policy.startup_delay = options.startup_delay.map(nanos);
-    policy.imported_state = options.imported_state;
-    policy.admission = options.admission;
-    policy.lease_drift_ppm = options.lease_drift_ppm();
-    policy.priority = options.priority;
-    policy.last_resort = options.last_resort;
+    settings.commit_interval = COMMIT_INTERVAL.min(settings.core.heartbeat_interval / 4);
+    settings.startup_delay = options.startup_delay.map(nanos);
+    settings.imported_state = options.imported_state;
+    settings.admission = options.admission;
+    settings.lease_drift_ppm = options.lease_drift_ppm();
+    settings.priority = options.priority;
+    settings.last_resort = options.last_resort;
     // The node regularly confirms that its state is current, so that reads with a bound on
     // staleness work for a while without a quorum. A group ignores this, so that it can sleep.
-    policy.track_staleness = true;
-    policy.forbid_bootstrap = options.forbid_bootstrap;
+    settings.track_staleness = true;
+    settings.forbid_bootstrap = options.forbid_bootstrap;
     // A node with an empty directory normally asks to replace the member that has its name. If lost
     // data is to be refused, it asks only with `rejoin`. An operator can still replace the member.
-    policy.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
+    settings.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
     // A program that has turned comparisons off expects no node to stop because of one.
     let compares = options.compare_after_entries.is_some();
-    policy.stop_on_divergence = options.stop_on_divergence.unwrap_or(compares);
-    policy.quota_bytes = options.quota_bytes;
-    // A *feed hold* keeps the log for a consumer of the applied commands. This driver can copy held
-    // entries that the node lacks from another member.
-    policy.feed_hold_bytes = options.max_feed_hold_bytes;
-    policy.copy_held_feed = true;
-    policy.retained_log_bytes = options.max_retained_log_bytes;
+    settings.stop_on_divergence = options.stop_on_divergence.unwrap_or(compares);
+    settings.quota_bytes = options.quota_bytes;
+    // A *feed hold* keeps the log for a consumer of the applied commands.
+    settings.feed_hold_bytes = options.max_feed_hold_bytes;
+    settings.retained_log_bytes = options.max_retained_log_bytes;
     settings.learner = options.learner;
     // A node with a generated name gets another when its directory is wiped, so the cluster then
     // finds the member that it replaces by its address.
@@ -76,7 +61,7 @@ pub(super) fn configure(
     // A group's sizes are smaller, since thousands may share the host's memory and connections. A
     // window limits the unacknowledged bytes in flight to one member. These sizes need no cap: a
     // host always uses TCP with the default frame limit, which is far above them.
-    if policy.group.is_some() {
+    if settings.group.is_some() {
         let core = &mut settings.core;
         core.append_bytes = GROUP_TURN_BYTES;
         core.write_bytes = GROUP_TURN_BYTES;

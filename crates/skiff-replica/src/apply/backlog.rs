@@ -28,7 +28,7 @@ impl Backlog {
 impl Member {
     /// Called with each timeout, so that commands do not pay for it.
     pub(crate) fn sample_backlog(&mut self, local: &Local) {
-        let Some(timeout) = local.policy.stall_timeout else { return };
+        let Some(timeout) = local.settings.stall_timeout else { return };
         let overdue = self.backlog.ready_for(timeout, local.now).unwrap_or_default();
         let samples = &mut self.backlog.0;
         samples.retain(|(index, _)| *index > self.applied && *index >= overdue);
@@ -46,7 +46,7 @@ impl Member {
     /// have applied to be clearly ahead of it.
     pub(crate) fn overdue(&self, local: &Local) -> Option<Index> {
         self.stalled_on().or_else(|| {
-            let timeout = local.policy.stall_timeout?;
+            let timeout = local.settings.stall_timeout?;
             self.backlog.ready_for(timeout, local.now).filter(|index| *index > self.applied)?;
             self.backlog.ready_for(timeout / ADVANTAGE, local.now)
         })

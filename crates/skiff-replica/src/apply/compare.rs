@@ -36,7 +36,7 @@ impl Member {
             // A durable state machine that has stored later entries is past this one. So may be one
             // that has stored only this entry, since a migration can follow without a batch record.
             let may_have_migrated =
-                cx.local.policy.writes_environment && last.index == self.stored();
+                cx.local.settings.writes_environment && last.index == self.stored();
             let is_past = last.index < self.stored() || may_have_migrated;
             if let Some(members) = members.filter(|_| is_useful && !is_past) {
                 self.digests.begin(last.index, members, cx.local.now);

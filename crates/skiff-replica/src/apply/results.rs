@@ -131,7 +131,7 @@ impl ResultComparison {
         }
         self.update_report(cx);
         let outvoted = self.findings.values().find(|it| it.verdict == Verdict::Diverged)?;
-        cx.local.policy.stop_on_divergence.then_some(outvoted.difference)
+        cx.local.settings.stop_on_divergence.then_some(outvoted.difference)
     }
 
     fn find(

@@ -21,22 +21,23 @@ mod history_size;
 mod log_size;
 mod promotion;
 mod server;
-mod task;
 
 use skiff_core::{Index, NodeId, Raft, Run};
 use skiff_storage::DiskSpace;
 use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
-pub use self::{
-    bound::OtherHolds,
-    task::{CopiedChunk, FeedResult, FeedTask},
-};
+pub use self::bound::OtherHolds;
 use self::{
     bound::Usage, copy::FeedCopy, history_size::HistorySize, log_size::LogSize, server::FeedServer,
 };
 use super::Member;
 use crate::{
-    context::Context, event::Event, level::FEED_HOLDS, sessions::FeedHold, status::HeldLog,
+    context::Context,
+    event::Event,
+    feed_task::{CopiedChunk, FeedResult, FeedTask},
+    level::FEED_HOLDS,
+    sessions::FeedHold,
+    status::HeldLog,
 };
 
 /// The profile of a node that does not run as a member yet, and so serves no feed.
@@ -106,8 +107,7 @@ impl Retention {
     pub(crate) fn space_measured(&mut self, room: &DiskSpace, member: &Member, cx: &Context) {
         self.size.measured(member.raft.base().index, room, cx.space().is_unwritable());
         self.copy.space_measured();
-        if self.kept.is_some() && cx.space().why_full().is_some() && cx.local.policy.copy_held_feed
-        {
+        if self.kept.is_some() && cx.space().why_full().is_some() {
             self.history.request();
         }
     }
@@ -158,7 +158,7 @@ impl Retention {
         let for_replay = is_unknown.then_some(base);
         let for_replay = for_replay.filter(|_| !self.exceeds_bound(base, &member.raft, cx));
         self.kept = held.iter().map(|index| base.max(*index)).chain(for_replay).min();
-        if is_in_use && cx.local.policy.copy_held_feed {
+        if is_in_use {
             self.update_copy(held, keeps_copy, member, cx);
         }
 
@@ -169,23 +169,20 @@ impl Retention {
         promotion::restrict(has_holds, is_listing, raft, cx);
     }
 
-    /// What the node tells its peers about its feed. `None` if it neither copies nor serves it.
-    pub(crate) fn profile(&self, member: Option<&Member>, cx: &Context) -> Option<FeedProfile> {
-        if !cx.local.policy.copy_held_feed {
-            return None;
-        }
+    /// What the node tells its peers about its feed.
+    pub(crate) fn profile(&self, member: Option<&Member>) -> FeedProfile {
         let Some(member) = member else {
-            return Some(NOT_STARTED);
+            return NOT_STARTED;
         };
         if self.copy.is_listing() {
             // Peers must not conclude that the node has no copy. It answers them that it is busy.
-            return Some(FeedProfile { first: Index(1), complete_at: Index::ZERO });
+            return FeedProfile { first: Index(1), complete_at: Index::ZERO };
         }
         let is_complete = !self.awaits_holds && self.copy.expected_from().is_none();
-        Some(FeedProfile {
+        FeedProfile {
             first: self.first_available(member),
             complete_at: if is_complete { member.applied() } else { Index::ZERO },
-        })
+        }
     }
 
     /// The index from which compacted entries may still arrive from a peer.
@@ -363,7 +360,7 @@ impl Retention {
 /// Whether the log keeps its trailing window when a hold is dropped to free space. A group's does
 /// not: the windows of many groups would fill the volume, and each could hide a whole hold.
 const fn keeps_window(cx: &Context) -> bool {
-    cx.local.policy.group.is_none()
+    cx.local.settings.group.is_none()
 }
 
 #[cfg(test)]
@@ -389,7 +386,7 @@ mod tests {
     impl Restarted {
         fn new(instance: Option<InstanceId>) -> Self {
             let mut cx = context();
-            cx.local.policy.feed_hold_bytes = u64::MAX;
+            cx.local.settings.feed_hold_bytes = u64::MAX;
             let mut member = member();
             member.raft.set_keep_entries(0);
             for _ in 0..10 {
@@ -476,7 +473,7 @@ mod tests {
     #[test]
     fn a_group_that_drops_its_hold_for_space_drops_its_trailing_window_too() {
         let mut node = Restarted::new(None);
-        node.cx.local.policy.group = Some(1);
+        node.cx.local.settings.group = Some(1);
         node.member.raft.set_keep_entries(100);
         assert!(!node.keeps_hold_with(room(0, 0, 0, 30 * MEBI)));
         node.retention.tick(&mut node.member, &mut node.cx);

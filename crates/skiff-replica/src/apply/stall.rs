@@ -48,7 +48,7 @@ impl Member {
     /// When the state machine will count as stalled.
     pub(crate) fn stall_deadline(&self, local: &Local) -> Option<Instant> {
         let work = self.unapplied.as_ref().filter(|work| !work.is_stalled)?;
-        Some(work.since.after(local.policy.stall_timeout?))
+        Some(work.since.after(local.settings.stall_timeout?))
     }
 
     pub(crate) fn check_stall(&mut self, cx: &mut Context) {

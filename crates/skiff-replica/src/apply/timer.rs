@@ -140,7 +140,7 @@ impl Timer {
         {
             let mut pause = cx.local.settings.core.heartbeat_interval;
             // The sleeping groups on a full volume must not all keep polling.
-            if self.is_distant && cx.local.policy.sleep {
+            if self.is_distant && cx.local.settings.sleep {
                 pause = RECORD_INTERVAL_MAX.min(left / RECORD_DIVISOR);
             }
             self.retry_at = now.after(pause);
@@ -215,9 +215,9 @@ fn record_at(time: LogTime, due: LogTime, member: &Member, cx: &Context) -> u64 
 /// The longest time between two records, however distant the timer is.
 fn longest_interval(tenure: u64, local: &Local) -> u64 {
     // A leader that has never restarted is in no crash loop, so it need not wake its group early.
-    let may_wait = local.policy.sleep && local.identity.boot == FIRST_BOOT;
+    let may_wait = local.settings.sleep && local.identity.boot == FIRST_BOOT;
     let by_tenure = if may_wait { u64::MAX } else { tenure.saturating_mul(TENURE_FACTOR) };
-    if !local.policy.sleep || by_tenure <= RECORD_INTERVAL_MAX {
+    if !local.settings.sleep || by_tenure <= RECORD_INTERVAL_MAX {
         return by_tenure.min(RECORD_INTERVAL_MAX);
     }
     // The nonce is a random number. It takes up to a quarter off, so that groups that were elected

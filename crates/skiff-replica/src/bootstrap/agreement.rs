@@ -101,7 +101,7 @@ impl Agreement {
     }
 
     fn stable_at(&self, local: &Local) -> Instant {
-        let limit = local.policy.startup_delay.unwrap_or(u64::MAX);
+        let limit = local.settings.startup_delay.unwrap_or(u64::MAX);
         self.waits_since.after(local.timeouts.election.min(limit))
     }
 
@@ -122,7 +122,7 @@ impl Agreement {
         local: &Local,
     ) -> Survey {
         // A node that rejoins is blocked already, and reports that more specific reason.
-        let is_forbidden = local.policy.forbid_bootstrap && rejoins.is_none();
+        let is_forbidden = local.settings.forbid_bootstrap && rejoins.is_none();
         let myself = Listed { name: local.identity.name.clone(), node: local.id() };
         let is_closed = self.is_closed || local.now >= self.closes_at(local);
         let mut survey = Survey {
@@ -302,7 +302,7 @@ impl Survey {
 
 /// Reports a new peer that has another import than this node, or has not said yet which it has.
 fn other_import(profile: Profile, hello: &Hello, address: &str, local: &Local) -> Option<Waiting> {
-    if profile.imported_state == local.policy.imported_state {
+    if profile.imported_state == local.settings.imported_state {
         return None;
     }
     let name = hello.name.clone();

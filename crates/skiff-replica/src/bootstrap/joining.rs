@@ -68,8 +68,8 @@ pub(crate) struct Started {
 /// The feature level of a new cluster. A later raise would let the first commands precede the first
 /// environment entry, and the record of rejections.
 const fn initial_level(local: &Local) -> u32 {
-    let policy = &local.policy;
-    if policy.compares_rejections || policy.writes_environment { REJECTIONS } else { 0 }
+    let settings = &local.settings;
+    if settings.compares_rejections || settings.writes_environment { REJECTIONS } else { 0 }
 }
 
 impl Joining {
@@ -150,7 +150,7 @@ impl Joining {
         let Step::Capture { is_creator } = self.step else { return Ok(()) };
         // The founders have compared their imports. Equal ones may still be encoded differently.
         let has_equal_import =
-            local.policy.imported_state.is_some() && self.genesis.membership.contains(local.id());
+            local.settings.imported_state.is_some() && self.genesis.membership.contains(local.id());
         if is_creator {
             let failed = |reason| ReplicaError::MachineState { action: "give", reason };
             self.genesis.content = result.map_err(failed)?;
@@ -162,10 +162,9 @@ impl Joining {
         let content = self.genesis.content.clone();
         // The driver may have truncated a capture of this size, so the state is streamed to the
         // store.
-        if is_creator && local.policy.stream_genesis && content.len() > local.settings.genesis_bytes
-        {
+        if is_creator && content.len() > local.settings.genesis_bytes {
             self.genesis.content = Bytes::new();
-            local.push(Job::TakeSnapshot { meta });
+            local.push(Job::TakeSnapshot { meta, is_stream: false });
         } else {
             local.push(Job::SaveSnapshot { meta, content });
         }

@@ -88,7 +88,7 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
     // may be waiting for one. Taking it requires the replay of the entries up to `stored`. If that
     // replay waited for a leader's commit index, neither node could proceed. Any other node has a
     // full snapshot, and can wait for a leader.
-    let replays_alone = local.policy.snapshots_on_demand || meta.is_stub();
+    let replays_alone = local.settings.snapshots_on_demand || meta.is_stub();
     // The core submits the entries after `applied` again. Those up to `stored` are replayed, but
     // execute no command. A new snapshot needs the log time of the state, so a node that replays
     // alone starts one entry early, to read the time from the checkpoint's entry. That entry is in

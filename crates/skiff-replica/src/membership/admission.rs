@@ -29,7 +29,7 @@ const LOST_VOTE: &str = "the node is a voter but has lost its data, which may ha
 
 /// The admission policy in force.
 pub(crate) fn policy(local: &Local) -> Admission {
-    local.policy.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
+    local.settings.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
 }
 
 /// Adds this node's request for admission to its hello.
@@ -40,7 +40,7 @@ pub(crate) fn request(hello: &mut Hello, is_new: bool, cx: &Context) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
     // A node declines to replace a member by naming itself as its former self.
-    if local.policy.forbid_replacement && !had_cluster {
+    if local.settings.forbid_replacement && !had_cluster {
         hello.former = local.id();
     }
 }
@@ -135,7 +135,7 @@ fn check_invitation(
 ) -> Result<(), String> {
     let address = &new.address;
     let is_closed = policy(local) == Admission::Invitation;
-    let group = local.policy.group.map(|group| format!(" --group {group}")).unwrap_or_default();
+    let group = local.settings.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         // A node that is admitted already, or that rejoins in place of its former self, needs no
         // invitation.

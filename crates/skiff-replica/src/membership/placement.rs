@@ -58,7 +58,7 @@ impl Placement {
                 && now.since(one.latest_at) / LASTING_TIMEOUTS >= timeout;
             !has_lasted && raft.membership().contains(*to)
         });
-        let reason = Reason::Priority { own: cx.local.policy.priority, last: self.previous_last };
+        let reason = Reason::Priority { own: cx.local.settings.priority, last: self.previous_last };
         let best = successor::choose(&successor::candidates(raft, cx), reason).map(|best| best.id);
         let best = best.filter(|_| !raft.holds_proposals() && !raft.membership().is_joint());
         self.previous_last = raft.last().index;

@@ -15,7 +15,6 @@
 use std::collections::BTreeMap;
 
 use skiff_core::{Change, Index, Membership, NodeId, Raft};
-use skiff_transport::Fitness;
 
 use crate::{context::Context, status::Waiting, view::View};
 
@@ -32,18 +31,13 @@ fn voter_successors(raft: &Raft) -> impl Iterator<Item = NodeId> {
     wishes.filter(|(_, old)| old.is_some()).map(|(id, _)| *id)
 }
 
-/// Whether a learner has applied the committed membership, or cannot report its applied index.
+/// Whether a learner has applied the committed membership, according to its profile.
 fn has_applied(learner: NodeId, raft: &Raft, cx: &Context) -> bool {
     let (index, members) = raft.committed_membership();
     let Some(link) = cx.links().path(learner).filter(|_| members.contains(learner)) else {
         return false;
     };
-    let profile = cx.links().profile(link);
-    if let Some(feed) = profile.feed {
-        return feed.complete_at >= *index;
-    }
-    // The profile has arrived once the fitness is known.
-    profile.fitness != Fitness::Unknown
+    cx.links().profile(link).feed.is_some_and(|feed| feed.complete_at >= *index)
 }
 
 /// Whether this node is a learner, and has reached the index that a leader may be waiting for by

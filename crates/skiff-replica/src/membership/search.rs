@@ -137,7 +137,7 @@ impl Search {
         };
         period.has_found = true;
         let found_at = *self.found_at.get_or_insert(now);
-        let margin = match (self.reason, local.policy.stall_timeout) {
+        let margin = match (self.reason, local.settings.stall_timeout) {
             (Reason::Stuck { .. }, Some(timeout)) => {
                 timeout.min(found_at.since(self.began_at) / MARGIN_DIVISOR)
             }

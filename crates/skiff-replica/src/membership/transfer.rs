@@ -225,7 +225,7 @@ impl Transfers {
         // hosts often fill up together, and a search in each group would keep all of them awake. A
         // node that never sleeps keeps searching.
         let is_futile = reason == Reason::Disk && !candidates.iter().any(Candidate::is_able);
-        if is_futile && cx.local.policy.sleep {
+        if is_futile && cx.local.settings.sleep {
             return;
         }
         // Earlier attempts affect the choice: a voter ranks lower if it recently failed to take
@@ -296,7 +296,7 @@ impl Transfers {
             successor::is_electable(raft, cx).then_some(Reason::Shutdown)
         } else if let Some(reason) = urgent_reason(member, application, cx) {
             Some(reason)
-        } else if cx.local.policy.last_resort {
+        } else if cx.local.settings.last_resort {
             Some(Reason::LastResort)
         } else {
             is_disk_slow.then_some(Reason::SlowDisk)

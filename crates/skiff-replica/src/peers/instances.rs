@@ -73,7 +73,7 @@ pub(crate) fn supersession(theirs: InstanceId, local: &Local) -> Conflict {
 /// The recorded successor, if it keeps this node from serving. A recovery of the directory by an
 /// earlier release leaves a record that no longer applies.
 pub(crate) fn recorded_successor(local: &Local) -> Option<InstanceId> {
-    let theirs = local.policy.successor.filter(|one| !one.is_overridden)?.instance;
+    let theirs = local.settings.successor.filter(|one| !one.is_overridden)?.instance;
     let applies = Lineage::of(theirs).supersedes(Lineage::of(local.instance()));
     (applies || theirs == InstanceId::UNKNOWN).then_some(theirs)
 }
@@ -109,7 +109,7 @@ impl Peers {
         let is_successor = Lineage::of(theirs).supersedes(Lineage::of(ours));
         // An operator has decided that this node keeps serving despite that successor.
         let is_overridden =
-            local.policy.successor.is_some_and(|one| one.is_overridden && one.instance == theirs);
+            local.settings.successor.is_some_and(|one| one.is_overridden && one.instance == theirs);
         // A member that still answers has not been replaced. One without a connection counts as
         // silent at once.
         let heard_at = links.path(member).and_then(|_| links.last_heard(member));
@@ -184,7 +184,7 @@ impl Peers {
         // Such a node was probably a member that lost its directory and bootstrapped again. A
         // cluster that has grown, or was recovered or restored, is only warned.
         let is_new_cluster = size == 1 && bootstrapped_alone && Lineage::of(ours).is_initial();
-        if is_claimed && is_new_cluster && their_size > 1 && !local.policy.forbid_bootstrap {
+        if is_claimed && is_new_cluster && their_size > 1 && !local.settings.forbid_bootstrap {
             let name = local.identity.name.clone();
             return Err(ReplicaError::SecondInstance { name, ours, theirs, peer });
         }

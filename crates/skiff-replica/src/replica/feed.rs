@@ -1,19 +1,11 @@
-//! Dispatches the copy of a held feed. Its public methods are internal, not part of the API.
+//! Dispatches the copy of a held feed.
 
 use skiff_core::{Index, NodeId};
 use skiff_transport::{FeedChunk, FeedFetch};
 
 use super::Replica;
-use crate::apply::FeedTask;
 
 impl Replica {
-    /// Returns the next task for the copy. Call it after [`next_task`](Self::next_task).
-    #[doc(hidden)]
-    #[inline]
-    pub fn next_feed_task(&mut self) -> Option<FeedTask> {
-        self.retention.next_task()
-    }
-
     /// The index from which compacted entries may still arrive from a peer. It changes whenever a
     /// chunk is stored.
     #[doc(hidden)]
@@ -39,7 +31,7 @@ impl Replica {
     }
 
     pub(super) fn feed_requested(&mut self, peer: NodeId, fetch: FeedFetch) {
-        if let Some(member) = self.phase.member().filter(|_| self.cx.local.policy.copy_held_feed) {
+        if let Some(member) = self.phase.member() {
             self.retention.serve(peer, fetch, member, &mut self.cx);
         }
     }

@@ -13,12 +13,12 @@ impl Replica {
     /// Runs once per `max_election_timeout`: does the periodic work, and sends a hello and a
     /// profile on every connection that needs them.
     pub(super) fn hello_interval(&mut self) {
-        if let Some(member) = self.phase.member().filter(|_| self.cx.local.policy.sleep) {
+        if let Some(member) = self.phase.member().filter(|_| self.cx.local.settings.sleep) {
             self.cx.peers.presume_members_alive(&member.raft, &self.cx.local);
         }
         self.periodic_work();
         if let Some(member) =
-            self.phase.member().filter(|_| self.cx.local.policy.tracks_staleness())
+            self.phase.member().filter(|_| self.cx.local.settings.tracks_staleness())
         {
             member.refresh(self.cx.local.now);
         }
@@ -40,7 +40,7 @@ impl Replica {
     /// those peers have once the remaining links are served.
     fn omit_repetitions(&self, links: &mut Vec<LinkId>) -> Option<Announcement> {
         let local = &self.cx.local;
-        let raft = self.raft().filter(|_| local.policy.sleep)?;
+        let raft = self.raft().filter(|_| local.settings.sleep)?;
         let may_omit = |link: &LinkId| needs_no_repetition(*link, raft, self.cx.links());
         // The hello is the same on all such links.
         let link = links.iter().copied().find(may_omit)?;

@@ -120,6 +120,11 @@ impl Replica {
                     self.cx.peers.send_to(stored.sender, stored.ack, &mut self.cx.local);
                 }
             }
+            // Members copy held parts of the feed to each other. The next task may be due.
+            Input::FeedTaskDone(result) => {
+                self.retention.task_done(result, cx);
+                self.update_retention();
+            }
             // The store has quarantined the files of a node that rejoins under a new ID.
             Input::BegunAnew { result } => {
                 let (remarks, machine) = result?;
@@ -155,15 +160,18 @@ impl Replica {
                     self.broadcast_hello();
                 }
             }
-            (Phase::Member(member), Input::WriteFailed { write, recoverable, reason }) => {
+            (Phase::Member(member), Input::WriteFailed { write, cause, reason }) => {
                 // The core's fault carries no text, so the reason is kept for the later event or
                 // error.
-                cx.log.write_failed(reason);
+                cx.log.write_failed(cause, reason);
                 self.retention.write_refused();
                 // The core retries a refused write, such as one on a full disk. Any other failure
                 // stops the node.
-                let fault =
-                    if recoverable { Fault::WriteRefused { write } } else { Fault::StoreFailed };
+                let fault = if cause.is_recoverable() {
+                    Fault::WriteRefused { write }
+                } else {
+                    Fault::StoreFailed
+                };
                 member.raft.step(now, core::Input::Fault(fault));
             }
             (Phase::Member(member), Input::Loaded { load, result }) => {
@@ -204,6 +212,10 @@ impl Replica {
             (Phase::Member(member), Input::Checkpointed { position, result }) => {
                 member.checkpointed(position, result, &mut cx.local)?;
             }
+            // The driver has skipped a sync of the state machine, so it must be requested again.
+            (Phase::Member(member), Input::CheckpointPostponed { index }) => {
+                member.checkpoint_postponed(index, &cx.local);
+            }
             (Phase::Member(member), Input::SnapshotTaken { position, result }) => {
                 self.snapshots.taken(position, result, member, cx)?;
             }
@@ -224,8 +236,8 @@ impl Replica {
             // The core does not run during a repair. The only write is the repair's own compaction
             // of the log up to a snapshot.
             (Phase::Repairing(repair), Input::Persisted { .. }) => repair.compacted(&mut cx.local),
-            (Phase::Repairing(repair), Input::WriteFailed { recoverable, reason, .. }) => {
-                repair.compaction_failed(recoverable, reason, &mut cx.local)?;
+            (Phase::Repairing(repair), Input::WriteFailed { cause, reason, .. }) => {
+                repair.compaction_failed(cause.is_recoverable(), reason, &mut cx.local)?;
             }
             (Phase::Repairing(repair), Input::Mended { prev, result }) => {
                 let next = repair.written(prev, result, &mut cx.local)?;

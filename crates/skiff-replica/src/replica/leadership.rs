@@ -98,17 +98,17 @@ impl Replica {
     /// extent of its feed.
     pub(super) fn profile(&self) -> Profile {
         let local = &self.cx.local;
-        let policy = &self.cx.local.policy;
+        let settings = &local.settings;
         let mut profile = Profile::default();
         profile.lease_promise =
-            policy.lease_drift_ppm.map_or(0, |_| local.settings.core.min_election_timeout);
-        profile.last_resort = policy.last_resort;
+            settings.lease_drift_ppm.map_or(0, |_| local.settings.core.min_election_timeout);
+        profile.last_resort = settings.last_resort;
         let member = if let Phase::Member(member) = &self.phase { Some(&**member) } else { None };
-        profile.feed = self.retention.profile(member, &self.cx);
+        profile.feed = Some(self.retention.profile(member));
         if let Some(member) = member {
             member.describe_digests(&mut profile, local.now);
         }
-        profile.imported_state = policy.imported_state;
+        profile.imported_state = settings.imported_state;
         profile.store_blocked = self.cx.space().is_blocked();
         profile.compares_on_request = local.settings.compare_every.is_none();
         profile.fitness = match &self.phase {
@@ -120,15 +120,15 @@ impl Replica {
             if member.is_current_within(local.timeouts.peer_silence, local.now));
         // A sleeping group makes no reads.
         let is_current = is_current
-            || (policy.sleep
+            || (settings.sleep
                 && !self.is_replaying()
                 && self.raft().is_some_and(|it| it.leader().is_some()));
         // Otherwise the priority stays zero, so that it does not attract leadership to a node that
         // could not serve.
         let is_withheld = fitness::priority_withheld_until(&self.cx).is_some();
         let is_fit = profile.fitness == Fitness::Fit && !is_withheld;
-        if is_fit && is_current && !policy.last_resort {
-            profile.priority = policy.priority;
+        if is_fit && is_current && !settings.last_resort {
+            profile.priority = settings.priority;
         }
         profile
     }

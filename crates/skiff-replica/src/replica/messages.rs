@@ -95,14 +95,14 @@ impl Replica {
         // handshake has already rejected the members of others.
         let is_new = matches!(self.phase, Phase::New);
         let may_admit = is_ours || (is_member && is_new);
-        if is_ours && self.cx.local.policy.sleep {
+        if is_ours && self.cx.local.settings.sleep {
             self.wake_for(&body);
         }
         match body {
             Body::Raft { term, message } if is_ours => {
                 // A reply counts towards a lease only with the promise made on its own connection.
                 // The peer may have restarted with other settings since an earlier one.
-                if self.cx.local.policy.lease_drift_ppm.is_some()
+                if self.cx.local.settings.lease_drift_ppm.is_some()
                     && let Some(member) = self.phase.member()
                 {
                     member.raft.set_promise(from, self.cx.links().profile(link).lease_promise);
@@ -129,7 +129,7 @@ impl Replica {
                 // A sleeping leader does not run its periodic check for a voter of higher priority,
                 // which *places* the leadership there by a transfer. `place_in_sleep` runs that
                 // check, and does nothing on any node but a sleeping leader.
-                if profile.priority > self.cx.local.policy.priority {
+                if profile.priority > self.cx.local.settings.priority {
                     self.place_in_sleep();
                 }
             }

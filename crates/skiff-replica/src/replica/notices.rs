@@ -16,7 +16,7 @@ use super::Replica;
 use crate::notice::Notice;
 
 impl Replica {
-    /// Handles a notice. Like an input, it may queue tasks and change the
+    /// Handles a notice. Like an input, it may queue jobs and change the
     /// [deadline](Self::deadline).
     pub fn notify(&mut self, now: Instant, notice: Notice) {
         match notice {
@@ -32,7 +32,7 @@ impl Replica {
             // A leader compares this size of the state with its quota when it admits a command.
             Notice::QuotaUsage(bytes) => self.quota_usage = bytes,
             Notice::Emitted { index, bytes } => self.count_emitted(index, bytes),
-            Notice::Results(results) if self.cx.local.policy.compares_rejections => {
+            Notice::Results(results) if self.cx.local.settings.compares_rejections => {
                 self.results.set_own(results);
             }
             Notice::Results(_) => {}
@@ -47,7 +47,6 @@ impl Replica {
             // Writes that complete from now on may be missing from the coming measurement.
             Notice::MeasuringSpace => self.cx.log.measuring_space(),
             Notice::StoreReserve(reserve) => self.cx.log.set_store_reserve(reserve),
-            Notice::WriteFailureCause(cause) => self.cx.log.set_failure_cause(cause),
             Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
             // The holds of other nodes on the same volume compete for its space.
@@ -61,10 +60,10 @@ impl Replica {
             // These notices may change the node's profile. `change_profile` runs a step, sends a
             // changed profile to the peers at once, and lets a leader seek a successor.
             Notice::Priority(priority) => {
-                self.change_profile(now, |replica| replica.cx.local.policy.priority = priority);
+                self.change_profile(now, |replica| replica.cx.local.settings.priority = priority);
             }
             Notice::LastResort(is_on) => {
-                self.change_profile(now, |replica| replica.cx.local.policy.last_resort = is_on);
+                self.change_profile(now, |replica| replica.cx.local.settings.last_resort = is_on);
             }
             Notice::Available(is_on) => {
                 self.change_profile(now, |replica| replica.application.set_available(is_on));
@@ -76,7 +75,7 @@ impl Replica {
                 self.change_profile(now, |replica| replica.cx.log.set_hung(is_hung));
             }
 
-            // These notices start or complete work.
+            // These notices start work.
             Notice::LeaderTasks(timeout) => self.step_with(now, |replica| {
                 replica.cx.drain.set_tasks(timeout);
                 if replica.cx.drain.is_active() {
@@ -85,20 +84,9 @@ impl Replica {
                 replica.seek_successor();
             }),
             Notice::TrimLog => self.step_with(now, Self::reclaim_log),
-            // The driver has skipped a sync of the state machine, so it must be requested again.
-            Notice::CheckpointPostponed(index) => self.step_with(now, |replica| {
-                if let Some(member) = replica.phase.member() {
-                    member.checkpoint_postponed(index, &replica.cx.local);
-                }
-            }),
             // A new finding of corrupt or displaced data makes a snapshot due, to save the state.
             Notice::DataFault(fault) => self.step_with(now, |replica| {
                 replica.snapshots.fault_found(fault, replica.phase.member(), &mut replica.cx);
-            }),
-            // Members copy held parts of the feed to each other. The next task may be due.
-            Notice::FeedTaskDone(result) => self.step_with(now, |replica| {
-                replica.retention.task_done(result, &mut replica.cx);
-                replica.update_retention();
             }),
         }
     }

@@ -1,4 +1,4 @@
-//! Turns the core's outputs and the queued jobs into tasks for the driver.
+//! Turns the core's outputs and the queued work into jobs for the driver.
 //!
 //! The *core* implements Raft, and the *driver* performs the I/O that a *job* describes. A *token*
 //! identifies a request, and its *stage* says what it waits for. The *log time* is the clock that
@@ -6,66 +6,44 @@
 //! continue from there.
 
 use skiff_core::{self as core, Apply, Message, Output, Run, StateName, Write};
-use skiff_transport::{Body, Envelope};
+use skiff_transport::Body;
 
-use super::{Replica, phase::Phase};
+use super::Replica;
 use crate::{
     apply::REFRESH,
     error::Leader,
     event::Event,
-    job::{Job, Task},
+    job::Job,
     membership::{changes, removal},
     requests::Stage,
     view::View,
 };
 
 impl Replica {
-    /// Returns the next task, or `None` if there is none until the next input.
-    pub fn next_task(&mut self) -> Option<Task> {
+    /// Returns the next job, or `None` if there is none until the next input.
+    pub fn next_job(&mut self) -> Option<Job> {
         let mut run = Run::default();
-        let mut task = self.next_shared_task(&mut run)?;
-        if let Job::Write(Write { entries, .. }) | Job::Apply(Apply { entries, .. }) = &mut task.job
-        {
+        let mut job = self.next_shared_job(&mut run)?;
+        if let Job::Write(Write { entries, .. }) | Job::Apply(Apply { entries, .. }) = &mut job {
             entries.extend_from_slice(&run);
         }
-        Some(task)
+        Some(job)
     }
 
-    /// Like [`next_task`](Self::next_task), but does not copy the entries of a [`Job::Write`] or a
+    /// Like [`next_job`](Self::next_job), but does not copy the entries of a [`Job::Write`] or a
     /// [`Job::Apply`] into it. They go into `entries`, which must be empty, for
     /// [`write_run`](skiff_storage::LogStore::write_run) or [`apply_run`](crate::Applier::apply_run).
     #[inline]
-    pub fn next_shared_task(&mut self, entries: &mut Run) -> Option<Task> {
-        let job = self.next_job(entries)?;
-        let is_repair = matches!(job, Job::Write(_)) && self.is_repairing();
-        let is_stream = match job {
-            Job::TakeSnapshot { .. } => self.snapshots.is_streaming(),
-            Job::ReadPiece { transfer, .. } => self.snapshots.reads_stream(transfer),
-            _ => false,
-        };
-        let is_final = matches!((&job, &self.phase), (Job::Checkpoint { .. }, Phase::Stopped));
-        let follows_entries =
-            matches!(&job, Job::Send { envelope, .. } if self.is_loss_check(envelope));
-        Some(Task { job, is_repair, is_stream, is_final, follows_entries })
-    }
-
-    fn is_loss_check(&self, envelope: &Envelope) -> bool {
-        let Body::Raft { message: Message::Append(append), .. } = &envelope.body else {
-            return false;
-        };
-        append.entries.is_empty()
-            && self.raft().is_some_and(|raft| raft.is_loss_check(envelope.to, append.seq))
-    }
-
-    /// Returns the next job. The queue is emptied before the core is polled again, so the jobs that
-    /// one output causes precede those of the next.
-    #[inline]
-    fn next_job(&mut self, entries: &mut Run) -> Option<Job> {
+    pub fn next_shared_job(&mut self, entries: &mut Run) -> Option<Job> {
+        // The queue is emptied before the core is polled again, so the jobs that one output causes
+        // precede those of the next.
         loop {
             if let Some(job) = self.cx.local.pop() {
                 return Some(job);
             }
-            let output = self.phase.member()?.raft.poll_shared(entries)?;
+            let Some(output) = self.phase.member()?.raft.poll_shared(entries) else {
+                return self.retention.next_task().map(|task| Job::Feed(Box::new(task)));
+            };
             if let Some(job) = self.core_output(output, entries) {
                 return Some(job);
             }
@@ -120,12 +98,18 @@ impl Replica {
                 // queued, so the clock is sent first.
                 let may_elect =
                     matches!(message, Message::VoteReply { granted: true } | Message::TimeoutNow);
-                let mut envelope = cx.local.envelope(to, Body::Raft { term, message });
+                // An empty Append that looks for lost entries would find a false gap if it overtook
+                // them.
+                let follows_entries = matches!(&message, Message::Append(append)
+                    if append.entries.is_empty() && member.raft.is_loss_check(to, append.seq));
+                let envelope = cx.local.envelope(to, Body::Raft { term, message });
+                let job = Job::Send { link, envelope, follows_entries };
                 if may_elect && let Some(clock) = member.share_time(link, cx) {
-                    cx.local.push(Job::Send { link, envelope });
-                    envelope = cx.local.envelope(to, clock);
+                    cx.local.push(job);
+                    let envelope = cx.local.envelope(to, clock);
+                    return Some(Job::Send { link, envelope, follows_entries: false });
                 }
-                return Some(Job::Send { link, envelope });
+                return Some(job);
             }
             Output::RestoreSnapshot { position } => {
                 return Some(self.snapshots.restore(position, member, &cx.local));
@@ -203,7 +187,7 @@ impl Replica {
                     self.timing.leader_known(leader, term, cx);
                 }
                 // The `REFRESH` read needs a leader, so it starts as soon as there is one.
-                if cx.local.policy.tracks_staleness() {
+                if cx.local.settings.tracks_staleness() {
                     member.refresh(cx.local.now);
                 }
                 // A node that was just elected may already have a reason to transfer leadership.
@@ -256,7 +240,7 @@ impl Replica {
             core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
             core::Event::SlowDisk { write } => Event::SlowDisk { write },
             core::Event::LoadFailed { from } => Event::LoadFailed { from },
-            // `core::Event` is not exhaustive.
+            // The other events of the core are of no use to observers.
             event => Event::Remark(format!("{event:?}")),
         })
     }

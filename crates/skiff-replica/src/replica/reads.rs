@@ -18,7 +18,7 @@ impl Replica {
     /// back to a linearizable one.
     pub(super) fn read(&mut self, token: Token, read: Operation) {
         let now = self.cx.local.now;
-        let has_leases = self.cx.local.policy.lease_drift_ppm.is_some();
+        let has_leases = self.cx.local.settings.lease_drift_ppm.is_some();
         match (read.consistency().unwrap_or_default(), self.phase.member()) {
             (Consistency::Local, _) => self.read_locally(token, read),
             (Consistency::AtLeast(index), _) => self.read_at(token, read, index),

@@ -128,8 +128,8 @@ pub(super) fn health(
     Health {
         replaying: replay.is_some(),
         replay_end: replay.and_then(Replay::end),
-        priority: cx.local.policy.priority,
-        last_resort: cx.local.policy.last_resort,
+        priority: cx.local.settings.priority,
+        last_resort: cx.local.settings.last_resort,
         unavailable: application.is_unavailable(),
         // The time left in which this leader can serve reads alone. A sole voter's lease has no
         // end, so the value is capped. The cap is the longest election timeout, which no other
@@ -150,7 +150,7 @@ pub(super) fn health(
         detached: cx.space().detached().map(str::to_owned),
         // Contacts with other instances expire, but being superseded is permanent.
         conflicts: superseded.into_iter().chain(cx.peers.conflicts(cx.local.now)).collect(),
-        quota_bytes: cx.local.policy.quota_bytes,
+        quota_bytes: cx.local.settings.quota_bytes,
         feed_holds: view.raft.map(|raft| retention.status(raft, cx)).unwrap_or_default(),
         superseded_by: phase.superseded_by(),
         admission: admission::policy(&cx.local),

@@ -382,7 +382,8 @@ impl Replica {
                 validation::check_space(proposal, raft, cx.space(), cx.links(), &cx.local)
         {
             return Some(full);
-        } else if let (Phase::Member(member), Some(_)) = (&self.phase, cx.local.policy.quota_bytes)
+        } else if let (Phase::Member(member), Some(_)) =
+            (&self.phase, cx.local.settings.quota_bytes)
             && !validation::awaits_quota_usage(raft, &cx.local)
             && let pending = cx.log.bytes_after(member.applied())
             && let Some(full) =

@@ -87,7 +87,7 @@ impl Replica {
         // tells them apart.
         if !cx.space().fits_run(size)
             || validation::full_quorum(raft, cx.links(), local).is_some()
-            || local.policy.quota_bytes.is_some_and(exceeds)
+            || local.settings.quota_bytes.is_some_and(exceeds)
         {
             return None;
         }

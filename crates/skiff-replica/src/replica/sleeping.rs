@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Replica {
-    /// Whether the replica has stopped its timers because its group is [idle](crate::Policy::sleep).
+    /// Whether the replica has stopped its timers because its group is [idle](crate::Settings::sleep).
     #[must_use]
     pub const fn is_asleep(&self) -> bool {
         self.sleep.until().is_some()
@@ -43,10 +43,10 @@ impl Replica {
         self.timer.deadline()
     }
 
-    /// The [group](crate::Policy::group) of a replica on a host.
+    /// The [group](crate::Settings::group) of a replica on a host.
     #[must_use]
     pub const fn group(&self) -> Option<u64> {
-        self.cx.local.policy.group
+        self.cx.local.settings.group
     }
 
     /// Sets the clock. Precedes every step.
@@ -94,7 +94,7 @@ impl Replica {
     /// The disk became full or free. The leader gets the new profile with the next hello, or
     /// when the group falls asleep again.
     pub(super) fn report_space_in_group(&mut self) {
-        if self.cx.local.policy.sleep {
+        if self.cx.local.settings.sleep {
             self.wake();
         }
     }
@@ -102,7 +102,7 @@ impl Replica {
     /// A member without a leader cannot tell whether the others sleep. Called once per hello
     /// interval.
     pub(super) fn wake_peers_if_leaderless(&mut self) {
-        if self.cx.local.policy.sleep && self.raft().and_then(Raft::leader).is_none() {
+        if self.cx.local.settings.sleep && self.raft().and_then(Raft::leader).is_none() {
             wake_peers(&mut self.cx);
         }
     }
@@ -110,7 +110,7 @@ impl Replica {
     /// If the leader's connection was lost, wakes the other followers, and lets them campaign in
     /// order of priority. On a busy host, random delays would split many votes.
     pub(super) fn prepare_failover(&mut self, lost: NodeId) {
-        if !self.cx.local.policy.sleep || self.raft().and_then(Raft::leader) != Some(lost) {
+        if !self.cx.local.settings.sleep || self.raft().and_then(Raft::leader) != Some(lost) {
             return;
         }
         let priority = self.profile().priority;

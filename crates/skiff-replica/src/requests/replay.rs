@@ -25,7 +25,7 @@ impl Replay {
     pub(crate) fn at_start(log_end: Position, local: &Local) -> Option<Self> {
         let has_cluster = local.identity.standing != Standing::Fresh
             || local.identity.instance.is_some()
-            || local.policy.forbid_bootstrap;
+            || local.settings.forbid_bootstrap;
         let end = (local.identity.standing == Standing::Member).then_some(log_end);
         has_cluster.then_some(Self { end, waiting: Vec::new() })
     }

@@ -29,7 +29,7 @@ pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) ->
         let reason = "the feed hold has an invalid name".to_owned();
         return Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied });
     }
-    if local.policy.local_commands_checked && !is_remote(token) {
+    if local.settings.local_commands_checked && !is_remote(token) {
         return None;
     }
     let reason = (local.settings.check)(proposal.command()?).err()?;
@@ -46,16 +46,16 @@ pub(crate) fn check_run(
 ) -> Option<usize> {
     let oldest = oldest_state_machine(raft.membership(), peers, local);
     let has_extended = raft.membership().level >= EXTENDED_ENCODING;
-    let has_flags = local.policy.version_flags != 0;
+    let has_flags = local.settings.version_flags != 0;
     let mut size = 0;
     for LocalCommand { command, deadline, .. } in commands {
         let is_valid = *deadline > local.now
             && command.len() <= local.settings.core.command_bytes
-            && (local.policy.local_commands_checked || (local.settings.check)(command).is_ok())
-            && (has_extended || !local.policy.is_extended(command))
+            && (local.settings.local_commands_checked || (local.settings.check)(command).is_ok())
+            && (has_extended || !(local.settings.is_extended)(command))
             && (!has_flags || lacks_flags(command, raft.membership(), peers, local).is_none())
             && oldest.is_none_or(|(oldest, _)| {
-                local.policy.classify(command).required_version <= oldest
+                local.settings.class_of(command).required_version <= oldest
             });
         size += is_valid.then_some(Entry::OVERHEAD + command.len())?;
     }
@@ -97,22 +97,22 @@ fn old_state_machine(
     local: &Local,
 ) -> Option<String> {
     let (oldest, Node { name, .. }) = oldest_state_machine(members, peers, local)?;
-    let required = local.policy.classify(command).required_version;
+    let required = local.settings.class_of(command).required_version;
     (oldest < required).then(|| upgrade_reason(required, name, oldest))
 }
 
-/// Names a member that lacks a [flag](crate::Policy::version_flags) which the command requires.
+/// Names a member that lacks a [flag](crate::Settings::version_flags) which the command requires.
 fn lacks_flags(
     command: &Bytes,
     members: &Membership,
     peers: &Peers,
     local: &Local,
 ) -> Option<String> {
-    if local.policy.version_flags == 0 {
+    if local.settings.version_flags == 0 {
         return None;
     }
-    let required = local.policy.classify(command).required_version;
-    let flags = required & local.policy.version_flags;
+    let required = local.settings.class_of(command).required_version;
+    let flags = required & local.settings.version_flags;
     if flags == 0 {
         return None;
     }
@@ -152,7 +152,7 @@ fn missing_level(proposal: &Proposal, members: &Membership, local: &Local) -> Op
     if let Proposal::Hold(_) = proposal {
         return (members.level < FEED_HOLDS).then_some(FEED_HOLDS);
     }
-    (members.level < EXTENDED_ENCODING && local.policy.is_extended(proposal.command()?))
+    (members.level < EXTENDED_ENCODING && (local.settings.is_extended)(proposal.command()?))
         .then_some(EXTENDED_ENCODING)
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn check_space(
     let refusal = own.or_else(|| full_quorum(raft, links, local))?;
     // Only a command outside a session qualifies: a session would store the response, which may be
     // as large as the deleted data.
-    let frees_space = |command| local.policy.classify(command).frees_space;
+    let frees_space = |command| local.settings.class_of(command).frees_space;
     let may_use_reserve = match proposal {
         Proposal::Command(command) => frees_space(command),
         // Advancing or releasing a hold may be the only way to free the log.
@@ -204,7 +204,7 @@ pub(crate) fn check_space(
 pub(crate) fn awaits_quota_usage(raft: &Raft, local: &Local) -> bool {
     // Without the no-op, only a command of this term can commit those entries. A leader that
     // deferred its commands would wait for ever.
-    local.policy.quota_bytes.is_some()
+    local.settings.quota_bytes.is_some()
         && local.settings.core.options.noop
         && raft.is_leader()
         && !raft.is_caught_up_leader()
@@ -217,8 +217,9 @@ pub(crate) fn check_quota(
     pending: u64,
     local: &Local,
 ) -> Option<Refused> {
-    let quota = local.policy.quota_bytes.filter(|quota| used.saturating_add(pending) >= *quota)?;
-    (!local.policy.classify(proposal.command()?).frees_space).then(|| Refused::Full {
+    let quota =
+        local.settings.quota_bytes.filter(|quota| used.saturating_add(pending) >= *quota)?;
+    (!local.settings.class_of(proposal.command()?).frees_space).then(|| Refused::Full {
         reason: format!(
             "the quota of {quota} bytes is reached: {used} are used and {pending} are being \
              written; delete data, or raise the quota"

@@ -117,11 +117,6 @@ impl Backups {
         self.is_streaming = is_streaming;
     }
 
-    pub(super) fn reads_stream(&self, id: u64) -> bool {
-        let pin = self.reads.get(&id).and_then(|read| self.pins.get(&read.position.index));
-        pin.is_some_and(|pin| pin.is_stream)
-    }
-
     /// When the next throttled chunk is due, or a pin expires. A sleeping group has no other tick.
     pub(super) fn deadline(&self) -> Option<Instant> {
         if self.pins.is_empty() {
@@ -152,7 +147,7 @@ impl Backups {
         for waiter in mem::take(&mut self.waiters) {
             // The snapshot's file may be gone with the store's directory, so a backup waits for a
             // stream.
-            let is_deleted = cx.local.policy.stream_backups && cx.space().detached().is_some();
+            let is_deleted = cx.space().detached().is_some();
             if !is_waiting(waiter.token, cx) {
                 continue;
             } else if waiter.index > position.index
@@ -287,7 +282,13 @@ impl Backups {
         *last_id += 1;
         self.reads.insert(*last_id, ChunkRead { token, position, left });
         cx.requests.advance(token, Stage::Responding);
-        cx.local.push(Job::ReadPiece { transfer: *last_id, position, offset, bytes_max });
+        cx.local.push(Job::ReadPiece {
+            transfer: *last_id,
+            position,
+            offset,
+            bytes_max,
+            is_stream,
+        });
     }
 
     /// Answers a backup with a chunk. Returns its snapshot, or `None` if the read is no backup's.

@@ -35,7 +35,7 @@ impl Demand {
 
     /// Keeps the full snapshot for longer than a peer waits between two requests.
     pub(super) fn retain_snapshot(&mut self, cx: &Context) {
-        if cx.local.policy.snapshots_on_demand {
+        if cx.local.settings.snapshots_on_demand {
             self.retained_until = Some(cx.local.now.after(cx.local.timeouts.backup_idle));
         }
     }

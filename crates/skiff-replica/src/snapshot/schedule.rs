@@ -102,7 +102,7 @@ impl Schedule {
 
     /// Whether a snapshot that is due is a stub.
     pub(super) const fn uses_stubs(&self, local: &Local) -> bool {
-        local.policy.snapshots_on_demand && !self.are_stubs_suspended
+        local.settings.snapshots_on_demand && !self.are_stubs_suspended
     }
 
     /// Ends the delay after a failure.
@@ -218,7 +218,7 @@ impl Schedule {
 
     /// The most log to retain for slow members, in bytes.
     pub(super) fn retained_log_limit(&self, cx: &Context) -> u64 {
-        let configured = cx.local.policy.retained_log_bytes;
+        let configured = cx.local.settings.retained_log_bytes;
         space_policy::retained_log_limit(configured, self.full_size, cx.space().available())
     }
 

@@ -91,6 +91,7 @@ impl Transfer {
                 position: self.info.meta.position,
                 offset: self.next,
                 bytes_max: settings.piece_bytes,
+                is_stream: false,
             });
         }
     }

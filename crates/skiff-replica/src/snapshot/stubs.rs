@@ -48,7 +48,7 @@ impl Snapshots {
         let stub = Box::new(meta.to_stub());
         let mark = Checkpoint::new(meta.instance, cx.local.id(), meta.position, meta.membership);
         member.start_checkpoint(Box::new(mark), &mut cx.local);
-        cx.local.push(Job::TakeSnapshot { meta: stub });
+        cx.local.push(Job::TakeSnapshot { meta: stub, is_stream: false });
     }
 
     /// A peer needs a full snapshot of the current state, and will ask again.

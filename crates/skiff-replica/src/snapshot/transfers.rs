@@ -19,7 +19,7 @@ impl Snapshots {
         cx: &mut Context,
     ) {
         // A follower that is down must neither cause a full snapshot nor keep one.
-        let is_down = cx.local.policy.snapshots_on_demand && !is_alive(to, cx);
+        let is_down = cx.local.settings.snapshots_on_demand && !is_alive(to, cx);
         let is_stub = self.newest().meta.is_stub();
         if is_stub && !is_down {
             self.want(member, cx);
@@ -156,7 +156,7 @@ impl Snapshots {
 
 /// With snapshots on demand, a transfer fails until its follower is up and a full snapshot exists.
 pub(super) fn retry_transfers(member: &mut Member, cx: &Context) {
-    if cx.local.policy.snapshots_on_demand {
+    if cx.local.settings.snapshots_on_demand {
         member.raft.retry_snapshots();
     }
 }

@@ -434,8 +434,7 @@ fn corrupt_snapshot_is_replaced() {
 #[test]
 fn backup_tasks_stream_only_if_the_snapshot_cannot_be_stored() {
     for (detached, stream_jobs) in [(None, 0), (Some("deleted".to_owned()), 2)] {
-        let mut spec = Spec { bootstrap: true, ..Spec::default() };
-        spec.policy.stream_backups = true;
+        let spec = Spec { bootstrap: true, ..Spec::default() };
         let mut world = World::new();
         world.add("a", spec);
         world.elect();

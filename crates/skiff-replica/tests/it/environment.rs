@@ -10,7 +10,7 @@ fn world(writes_environment: bool) -> World {
     let mut world = World::new();
     for name in NAMES {
         let mut spec = Spec::peers(&NAMES);
-        spec.policy.writes_environment = writes_environment;
+        spec.settings.writes_environment = writes_environment;
         world.add(name, spec);
     }
     world.elect();
@@ -23,7 +23,7 @@ fn upgraded(writes_environment: bool) -> World {
     let mut world = old_cluster(5);
     world.crash("c");
     for name in NAMES {
-        world.spec(name).policy.writes_environment = writes_environment;
+        world.spec(name).settings.writes_environment = writes_environment;
     }
     world.upgrade("a");
     world.upgrade("b");

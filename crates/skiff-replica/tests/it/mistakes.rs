@@ -136,7 +136,7 @@ fn wiped_founders_that_may_not_bootstrap_wait() {
         world.wipe(name);
     }
     // One node that forbids bootstrap is enough, even if another node would be the founder.
-    world.spec("c").policy.forbid_bootstrap = true;
+    world.spec("c").settings.forbid_bootstrap = true;
     ["a", "b", "c"].into_iter().for_each(|name| world.start(name));
     world.run(20 * SECOND);
     assert!(["a", "b", "c"].iter().all(|name| world.status(name).instance.is_none()));
@@ -181,7 +181,7 @@ fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
 fn an_invitation_only_cluster_admits_invited_nodes_and_repairs_members() {
     let mut world = World::new();
     let mut spec = Spec::peers(&["a", "b", "c"]);
-    spec.policy.admission = Some(Admission::Invitation);
+    spec.settings.admission = Some(Admission::Invitation);
     ["a", "b", "c"].into_iter().for_each(|name| world.add(name, spec.clone()));
     let leader = world.elect();
     world.add("d", Spec::peers(&["a", "b", "c"]));
@@ -207,7 +207,7 @@ fn an_empty_node_that_refuses_lost_data_replaces_no_member() {
     world.crash(&member);
     world.run(30 * SECOND);
     let mut spec = Spec::peers(&["a", "b", "c"]);
-    spec.policy.forbid_replacement = true;
+    spec.settings.forbid_replacement = true;
     world.add("unmounted", Spec { name: Some(member.clone()), ..spec.clone() });
     world.run(30 * SECOND);
     assert!(waits(&world, "unmounted").contains("volume is mounted"));

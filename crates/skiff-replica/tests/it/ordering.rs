@@ -1,19 +1,16 @@
 //! Ordered commands that succeed take effect in the order of their submission.
 
 use bytes::Bytes;
-use skiff_replica::{Encoded, LocalRequest, Outcome, Policy};
+use skiff_replica::{Encoded, LocalRequest, Outcome};
 
-use crate::world::{
-    Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, machine::Counter, refused,
-};
+use crate::world::{Answer, CallId, MS, SECOND, Spec, TIMEOUT, World, followers, refused};
 
 /// A cluster, its leader and its followers.
 fn three() -> (World, String, Vec<String>) {
     let mut world = World::new();
     let names = ["a", "b", "c"];
     for name in names {
-        let policy = Policy::new::<Counter>();
-        world.add(name, Spec { padded: true, policy, ..Spec::peers(&names).forwarding() });
+        world.add(name, Spec { padded: true, ..Spec::peers(&names).forwarding() });
     }
     let leader = world.elect();
     world.run(SECOND);

@@ -107,11 +107,12 @@ fn replica_of(
 
 fn jobs(replica: &mut Replica) -> Vec<Job> {
     let next = || {
-        let task = replica.next_task()?;
-        let is_write = matches!(task.job, Job::Write(_));
-        assert_eq!(task.is_repair, is_write && replica.raft().is_none(), "{task:?}");
-        assert_eq!(task.is_repair, is_write && replica.is_repairing());
-        Some(task.job)
+        let job = replica.next_job()?;
+        // A driver relies on this to tell the writes that may block.
+        if let Job::Write(_) = job {
+            assert_eq!(replica.is_repairing(), replica.raft().is_none(), "{job:?}");
+        }
+        Some(job)
     };
     std::iter::from_fn(next).collect()
 }

@@ -1,9 +1,7 @@
 //! A node that learns of corrupt or displaced data saves its state, and compacts nothing until
 //! then.
 
-use skiff_replica::{
-    DataFault, Event, Index, Input, LocalRequest, Policy, Replica, storage::SnapshotMeta,
-};
+use skiff_replica::{DataFault, Event, Index, Input, LocalRequest, Replica, storage::SnapshotMeta};
 
 use crate::world::{Answer, MS, SECOND, Spec, World, followers};
 
@@ -28,9 +26,9 @@ fn alone(spec: Spec) -> World {
 
 /// A node that stores a stub, and compacts its whole log, after ten entries.
 fn with_stubs() -> Spec {
-    let mut policy = Policy::default();
-    policy.snapshots_on_demand = true;
-    Spec { durable: true, snapshots: Some(10), policy, ..Spec::default() }
+    let mut spec = Spec { durable: true, snapshots: Some(10), ..Spec::default() };
+    spec.settings.snapshots_on_demand = true;
+    spec
 }
 
 fn displaced() -> DataFault {

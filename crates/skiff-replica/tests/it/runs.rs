@@ -4,11 +4,11 @@ use std::iter;
 
 use bytes::Bytes;
 use skiff_replica::{
-    CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Policy, Token,
+    CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Token,
     storage::DiskSpace,
 };
 
-use crate::world::{MS, SECOND, Spec, World, machine::Counter};
+use crate::world::{MS, SECOND, Spec, World};
 
 const COUNT: u64 = 20;
 
@@ -38,11 +38,11 @@ enum Before {
 fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
     let mut world = World::new();
     let names = ["a", "b", "c"];
-    let mut policy = Policy::new::<Counter>();
-    policy.quota_bytes = case.quota;
     for name in names {
         let command_bytes = Some(1 << 20);
-        world.add(name, Spec { padded: case.padded, policy, command_bytes, ..Spec::peers(&names) });
+        let mut spec = Spec { padded: case.padded, command_bytes, ..Spec::peers(&names) };
+        spec.settings.quota_bytes = case.quota;
+        world.add(name, spec);
     }
     let leader = world.elect();
     world.run(SECOND);
@@ -72,7 +72,7 @@ fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
     let mut jobs = Vec::new();
     for input in [Input::Timeout, Input::Stop] {
         replica.step(now.after(2 * MS), input);
-        jobs.extend(iter::from_fn(|| replica.next_task().map(|task| task.job)));
+        jobs.extend(iter::from_fn(|| replica.next_job()));
     }
     jobs.retain(|job| matches!(job, Job::Write(_) | Job::Refuse { .. }));
     (is_appended, jobs)

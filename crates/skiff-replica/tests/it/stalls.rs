@@ -12,7 +12,7 @@ fn cluster(names: &[&str], configure: impl Fn(&mut Spec)) -> (World, String, Vec
     let mut world = World::new();
     for name in names {
         let mut spec = Spec::peers(names).forwarding();
-        spec.policy.stall_timeout = Some(STALL_TIMEOUT);
+        spec.settings.stall_timeout = Some(STALL_TIMEOUT);
         configure(&mut spec);
         world.add(name, spec);
     }
@@ -124,7 +124,7 @@ fn a_leader_that_is_stuck_in_a_restore_transfers_leadership() {
 #[test]
 fn a_stalled_follower_or_a_node_without_a_timeout_changes_nothing() {
     let (mut world, leader, others) = three();
-    let (mut untimed, first, _) = cluster(&["a", "b"], |spec| spec.policy.stall_timeout = None);
+    let (mut untimed, first, _) = cluster(&["a", "b"], |spec| spec.settings.stall_timeout = None);
     for (world, leader, stuck) in
         [(&mut world, &leader, &others[0]), (&mut untimed, &first, &first)]
     {
@@ -138,7 +138,7 @@ fn a_stalled_follower_or_a_node_without_a_timeout_changes_nothing() {
 
 #[test]
 fn a_leader_that_shuts_down_sends_a_delayed_commit_index() {
-    let interval = |spec: &mut Spec| spec.policy.commit_interval = SECOND;
+    let interval = |spec: &mut Spec| spec.settings.commit_interval = SECOND;
     let (mut world, leader, others) = cluster(&["a", "b", "c"], interval);
     world.run(SECOND);
     for by in [1, 2] {

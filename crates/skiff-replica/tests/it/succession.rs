@@ -42,7 +42,7 @@ fn cluster(configure: impl Fn(&str, &mut Spec)) -> World {
     let mut world = World::new();
     for name in NAMES {
         let mut spec = Spec::peers(&NAMES).forwarding();
-        spec.policy.stall_timeout = Some(STALL_TIMEOUT);
+        spec.settings.stall_timeout = Some(STALL_TIMEOUT);
         configure(name, &mut spec);
         world.add(name, spec);
     }
@@ -57,7 +57,7 @@ fn cluster(configure: impl Fn(&str, &mut Spec)) -> World {
 
 fn preferring(second: &str) -> World {
     cluster(|name, spec| {
-        spec.policy.priority = if name == "a" { 9 } else { u32::from(name == second) }
+        spec.settings.priority = if name == "a" { 9 } else { u32::from(name == second) }
     })
 }
 
@@ -102,8 +102,8 @@ fn any_voter_precedes_a_last_resort() {
     for (cause, (best, last)) in CAUSES.into_iter().flat_map(|it| FOLLOWERS.map(|pair| (it, pair)))
     {
         let world = cluster(|name, spec| {
-            spec.policy.last_resort = name == last;
-            spec.policy.priority = u32::from(name == last);
+            spec.settings.last_resort = name == last;
+            spec.settings.priority = u32::from(name == last);
         });
         assert_successor(world, cause, best);
     }

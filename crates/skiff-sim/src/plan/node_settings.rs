@@ -1,6 +1,6 @@
 //! The settings that each node draws for the features of a plan.
 
-use skiff_replica::Policy;
+use skiff_replica::storage::Successor;
 
 use super::{Feature, MS, SimPlan};
 use crate::random::{pick, stream};
@@ -12,7 +12,11 @@ const QUOTA_BYTES: u64 = 1 << 40;
 /// The settings that differ between nodes. They are the same in each of a node's runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeSettings {
-    pub(crate) policy: Policy,
+    pub(crate) lease_drift_ppm: Option<u32>,
+    pub(crate) priority: u32,
+    pub(crate) quota_bytes: Option<u64>,
+    /// The instance that has superseded the node's. Only a trial sets it.
+    pub(crate) successor: Option<Successor>,
     /// `None` for the default.
     pub(crate) min_election_timeout: Option<u64>,
 }
@@ -30,18 +34,13 @@ impl SimPlan {
         let priority = random.u32(0..4);
         let timeout = pick(random, &[100 * MS, 150 * MS, 220 * MS]);
         let has_leases = self.has(Feature::Leases) || is_chosen && self.has(Feature::SomeLeases);
-        let mut policy = Policy::default();
-        policy.stall_timeout = self.stall_timeout;
-        policy.commit_interval = self.commit_interval;
-        policy.feed_hold_bytes = u64::MAX;
-        policy.copy_held_feed = true;
-        policy.sleep = self.has(Feature::Sleep);
-        policy.track_staleness = self.has(Feature::Staleness);
-        policy.lease_drift_ppm = has_leases.then(|| self.drift_bound(node));
-        policy.priority = if self.has(Feature::Priorities) { priority } else { 0 };
-        policy.quota_bytes = self.has(Feature::Accounting).then_some(QUOTA_BYTES);
-        let min_election_timeout = self.has(Feature::UnevenTimeouts).then_some(timeout);
-        NodeSettings { policy, min_election_timeout }
+        NodeSettings {
+            lease_drift_ppm: has_leases.then(|| self.drift_bound(node)),
+            priority: if self.has(Feature::Priorities) { priority } else { 0 },
+            quota_bytes: self.has(Feature::Accounting).then_some(QUOTA_BYTES),
+            successor: None,
+            min_election_timeout: self.has(Feature::UnevenTimeouts).then_some(timeout),
+        }
     }
 
     /// The rates of the slowest and the fastest clock, in millionths of real time.

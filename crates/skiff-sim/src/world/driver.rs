@@ -104,9 +104,6 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         }
         self.cluster.observe(self.node)?;
         let (node, cx) = self.cluster.node(self.node);
-        while let Some(task) = node.replica_mut().and_then(Replica::next_feed_task) {
-            cx.queue.after(MS, self.node, ProcessEvent::FeedTask(Box::new(task)));
-        }
         cx.checkers.processes[self.node].transfers.end_turn();
         if let Some(replica) = node.replica() {
             cx.check(
@@ -138,10 +135,10 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
         for count in 1.. {
             self.callers.collect(self.cluster)?;
             let replica = self.cluster.nodes[self.node].replica_mut();
-            let Some(task) = replica.and_then(Replica::next_task) else { break };
+            let Some(job) = replica.and_then(Replica::next_job) else { break };
             self.cluster.cx.check("no_storm", NoStorm::job(count))?;
-            self.cluster.cx.check("delays", check(&task.job))?;
-            self.run_job(task.job)?;
+            self.cluster.cx.check("delays", check(&job))?;
+            self.run_job(job)?;
             self.callers.collect(self.cluster)?;
             self.cluster.nodes[self.node].pass_job(&mut self.cluster.cx);
         }
@@ -265,8 +262,8 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
                 cx.network.connect(&mut cx.queue, end(link), &address)
             }
             Job::Close { link } => cx.network.close(&mut cx.queue, end(link)),
-            Job::Send { link: OUTSIDER_LINK, envelope } => cluster.to_outsider.push(envelope),
-            Job::Send { link, envelope } => {
+            Job::Send { link: OUTSIDER_LINK, envelope, .. } => cluster.to_outsider.push(envelope),
+            Job::Send { link, envelope, .. } => {
                 cx.checkers.holds.sends(&envelope);
                 cx.checkers.replacements.sends(&envelope);
                 messages::send(cx, node, end(link), &envelope)?;
@@ -280,6 +277,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
             Job::Describe { token } => {
                 node.step(cx, Input::Responded { token, result: Ok(Bytes::from_static(b"{}")) });
             }
+            Job::Feed(task) => cx.queue.after(MS, number, ProcessEvent::FeedTask(task)),
             Job::Event(event) => events::handle(cluster, number, &event)?,
             Job::Stop(result) => {
                 let leader = cluster.leader();

@@ -23,7 +23,7 @@ mod triggers;
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    CopiedChunk, Event, Index, Instant, LogTime, Policy, Position, Replica, Standing,
+    CopiedChunk, Event, Index, Instant, LogTime, Position, Replica, Standing,
     core::{NodeId, Raft},
     storage::SnapshotStore,
 };
@@ -158,8 +158,8 @@ impl Node {
         &self.history
     }
 
-    pub(crate) const fn policy(&self) -> &Policy {
-        &self.settings.policy
+    pub(crate) const fn settings(&self) -> &NodeSettings {
+        &self.settings
     }
 
     /// The reading of the node's clock.

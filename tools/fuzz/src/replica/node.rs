@@ -10,7 +10,7 @@ use skiff_replica::{
 };
 use skiff_storage::{
     Done, Identity, InstanceId, MemoryPersistence, OnLostData, Opening, Persistence, SnapshotMeta,
-    Standing, Store,
+    Standing, Store, StoreCause,
 };
 use skiff_transport::{Ask, Body, Envelope, Refusal, Signal};
 
@@ -112,7 +112,7 @@ impl Node {
         let limit = JOBS + 4 * (self.links.len() + self.replica.status().waiting_calls + log);
         for count in 0.. {
             assert!(count < limit, "more than {limit} jobs at once");
-            let Some(job) = self.replica.next_task().map(|task| task.job) else { return };
+            let Some(job) = self.replica.next_job() else { return };
             let is_rejection = matches!(job, Job::Refuse { .. });
             assert!(!self.stopped || is_rejection, "job after the stop: {job:?}");
             self.take(job);
@@ -125,7 +125,7 @@ impl Node {
                 let is_new = self.links.insert(link, false).is_none();
                 assert!(is_new, "{link} is opened twice");
             }
-            Job::Send { link, envelope } => self.send(link, &envelope),
+            Job::Send { link, envelope, .. } => self.send(link, &envelope),
             Job::Close { link } => {
                 assert!(self.links.remove(&link).is_some(), "{link} is closed but was not open");
             }
@@ -135,6 +135,7 @@ impl Node {
             | Job::Load { .. }
             | Job::KeepPiece(_)
             | Job::ForgetPieces
+            | Job::Feed(_)
             | Job::ReadPiece { .. } => {
                 self.disk.push_back(job);
             }
@@ -260,7 +261,8 @@ impl Node {
         let reason = || "the disk is full".to_owned();
         let failure = match job {
             Job::Write(Write { id, .. }) if fails => {
-                Input::WriteFailed { write: id, recoverable: source.flag(), reason: reason() }
+                let cause = if source.flag() { StoreCause::NoSpace } else { StoreCause::Failed };
+                Input::WriteFailed { write: id, cause, reason: reason() }
             }
             Job::SaveSnapshot { .. } if fails => Input::SnapshotSaved { result: Err(reason()) },
             Job::Identify(_) if fails => Input::Identified { result: Err(reason()) },

@@ -56,9 +56,11 @@ pub(crate) struct MachineType {
     pub(crate) is_durable: bool,
     pub(crate) emits: bool,
     pub(crate) client_commands: bool,
+    /// Whether encoding a command proves that it decodes.
+    pub(crate) encode_checks: bool,
     /// The type's `VERSION`, unless the builder was given a lower one.
     pub(crate) version: u32,
-    /// See `Policy::version_flags`.
+    /// See `Settings::version_flags`.
     pub(crate) version_flags: u32,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128) -> Settings,
@@ -71,6 +73,7 @@ impl MachineType {
             is_durable: M::KEEPS_MARKS,
             emits: M::EMITS,
             client_commands: M::CLIENT_COMMANDS,
+            encode_checks: M::Command::ENCODE_CHECKS,
             version: M::VERSION,
             version_flags: 0,
             settings: Settings::new::<M>,

@@ -42,7 +42,7 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn exceeds_bound(self, others: OtherHolds, cx: &Context) -> bool {
-        self.log_bytes >= cx.local.policy.feed_hold_bytes || self.exceeds_disk(others, cx)
+        self.log_bytes >= cx.local.settings.feed_hold_bytes || self.exceeds_disk(others, cx)
     }
 
     pub(super) fn exceeds_disk(self, others: OtherHolds, cx: &Context) -> bool {
@@ -53,7 +53,7 @@ impl Usage {
 
 /// The size below which every hold is kept.
 pub(super) fn limit(others: OtherHolds, cx: &Context) -> u64 {
-    disk_limit(cx, 0).max(protected_bytes(others, cx)).min(cx.local.policy.feed_hold_bytes)
+    disk_limit(cx, 0).max(protected_bytes(others, cx)).min(cx.local.settings.feed_hold_bytes)
 }
 
 /// The size from which a hold takes too much of the disk. On a full disk, every hold does.

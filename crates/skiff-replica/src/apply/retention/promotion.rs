@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use skiff_core::{Index, NodeId, Raft};
-use skiff_transport::Fitness;
 
 use crate::context::Context;
 
@@ -29,12 +28,7 @@ pub(super) fn ready_learners(is_listing: bool, raft: &Raft, cx: &Context) -> BTr
 /// Whether the learner has applied the holds up to `index`, and copied all that it can of them.
 fn has_copied(learner: NodeId, index: Index, cx: &Context) -> bool {
     let Some(link) = cx.links().path(learner) else { return false };
-    let profile = cx.links().profile(link);
-    match profile.feed {
-        Some(feed) => feed.complete_at >= index,
-        // An older release does not copy. Its profile has arrived once its fitness is known.
-        None => profile.fitness != Fitness::Unknown,
-    }
+    cx.links().profile(link).feed.is_some_and(|feed| feed.complete_at >= index)
 }
 
 #[cfg(test)]
@@ -45,15 +39,13 @@ mod tests {
     use crate::testing::{connect, context};
 
     #[test]
-    fn a_learner_waits_for_its_copy_unless_its_release_makes_none() {
+    fn a_learner_waits_for_its_copy() {
         let mut cx = context();
         let link = connect(&mut cx, 2);
         assert!(!has_copied(NodeId(2), Index(9), &cx), "its profile has not arrived");
-        for (complete_at, expected) in [(Some(8), false), (Some(9), true), (None, true)] {
+        for (complete_at, expected) in [(8, false), (9, true)] {
             let mut profile = Profile::default();
-            profile.fitness = Fitness::Fit;
-            profile.feed =
-                complete_at.map(|at| FeedProfile { first: Index(2), complete_at: Index(at) });
+            profile.feed = Some(FeedProfile { first: Index(2), complete_at: Index(complete_at) });
             cx.peers.set_profile(link, profile);
             assert_eq!(has_copied(NodeId(2), Index(9), &cx), expected);
         }

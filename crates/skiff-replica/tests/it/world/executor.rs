@@ -2,7 +2,8 @@
 
 use skiff_core::LoadError;
 use skiff_replica::{
-    Applier, Incoming, Input, Job, Queries, Snapshots, read_piece, restore_snapshot, write_snapshot,
+    Applier, FeedResult, FeedTask, Incoming, Input, Job, Queries, Snapshots, read_piece,
+    restore_snapshot, write_snapshot,
 };
 use skiff_storage::{Done, Store, Written};
 
@@ -51,7 +52,7 @@ pub(super) fn execute<M: Snapshots + Queries>(
             incoming.forget();
             return None;
         }
-        Job::ReadPiece { transfer, position, offset, bytes_max } => {
+        Job::ReadPiece { transfer, position, offset, bytes_max, .. } => {
             let result = text(read_piece(snapshots, position, offset, bytes_max));
             Input::PieceRead { transfer, offset, result }
         }
@@ -65,7 +66,8 @@ pub(super) fn execute<M: Snapshots + Queries>(
         Job::Checkpoint { mark } => {
             Input::Checkpointed { position: mark.position, result: text(applier.checkpoint(*mark)) }
         }
-        Job::TakeSnapshot { meta } => {
+        // The store has space for a stream too.
+        Job::TakeSnapshot { meta, .. } => {
             let view = applier.view_for(&meta).expect("the entry is the last applied");
             let result = write_snapshot(snapshots, &meta, view, &|| true);
             Input::SnapshotTaken { position: meta.position, result }
@@ -78,6 +80,11 @@ pub(super) fn execute<M: Snapshots + Queries>(
         Job::Query { token, query, .. } => {
             Input::Responded { token, result: applier.query(&query) }
         }
+        // There is no store for copies of a feed.
+        Job::Feed(task) => match *task {
+            FeedTask::List { .. } => Input::FeedTaskDone(FeedResult::Listed(None)),
+            _ => return None,
+        },
         other => panic!("not a disk or state machine job: {other:?}"),
     })
 }

@@ -416,9 +416,11 @@ impl World {
         let now = self.now;
         let running = self.node_mut(name).running.as_mut().expect("it was just there");
         let mut jobs = VecDeque::new();
-        while let Some(task) = running.replica.next_task() {
-            running.stream_jobs += usize::from(task.is_stream);
-            jobs.push_back(task.job);
+        while let Some(job) = running.replica.next_job() {
+            if let Job::TakeSnapshot { is_stream, .. } | Job::ReadPiece { is_stream, .. } = job {
+                running.stream_jobs += usize::from(is_stream);
+            }
+            jobs.push_back(job);
         }
         for job in jobs {
             if let Some(record) = &mut self.record {
@@ -462,7 +464,7 @@ impl World {
             Job::Connect { link, address } => {
                 self.happen(name, MS, Happening::Dial { link, address });
             }
-            Job::Send { link, envelope } => self.send(name, link, envelope),
+            Job::Send { link, envelope, .. } => self.send(name, link, envelope),
             Job::Close { link } => {
                 self.node_mut(name).closed.insert(link);
                 if let Some((other, link)) = self.network.close(name, link) {

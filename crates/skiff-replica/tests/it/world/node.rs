@@ -1,6 +1,10 @@
 //! One simulated node: its settings, its store, and the jobs that involve no other node.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering};
+use std::{
+    collections::BTreeSet,
+    ops::{Deref, DerefMut},
+    sync::atomic::Ordering,
+};
 
 use bytes::Bytes;
 use skiff_core::{Config, Index, LoadError, NodeId, Write};
@@ -75,7 +79,32 @@ pub(crate) struct Spec {
     pub(crate) rate: Option<u64>,
     /// Whether commands with trailing bytes are accepted, so that a command can be large.
     pub(crate) padded: bool,
-    pub(crate) policy: skiff_replica::Policy,
+    /// The settings that have no field above.
+    pub(crate) settings: BaseSettings,
+}
+
+/// The default settings for a `Counter`, without the values that are drawn at each start.
+#[derive(Clone, Debug)]
+pub(crate) struct BaseSettings(Settings);
+
+impl Default for BaseSettings {
+    fn default() -> Self {
+        Self(Settings::new::<Counter>(Config::new(NodeId::default()), 0, 0))
+    }
+}
+
+impl Deref for BaseSettings {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        &self.0
+    }
+}
+
+impl DerefMut for BaseSettings {
+    fn deref_mut(&mut self) -> &mut Settings {
+        &mut self.0
+    }
 }
 
 /// When a node is to crash.
@@ -213,7 +242,7 @@ impl Node {
         let start = start.expect("the snapshot loads");
         let is_member = start.identity.standing == Standing::Member;
         self.run += 1;
-        let replica = Replica::with_policy(now, self.settings(), self.spec.policy, start)?;
+        let replica = Replica::new(now, self.settings(), start)?;
         self.closed.clear();
         self.running = Some(Running {
             replica,
@@ -246,7 +275,10 @@ impl Node {
             config.command_bytes = bytes;
         }
         let instance = (self.number() << 8) + u128::from(self.run);
-        let mut settings = Settings::new::<Counter>(config, self.run, instance);
+        let Settings { core, nonce, instance_seed, fresh_node, .. } =
+            Settings::new::<Counter>(config, self.run, instance);
+        let mut settings =
+            Settings { core, nonce, instance_seed, fresh_node, ..self.spec.settings.0.clone() };
         let address = self.spec.address.clone();
         settings.address = address.unwrap_or_else(|| format!("{}:1", self.name));
         settings.named = true;
@@ -336,9 +368,9 @@ impl Node {
         let mut after = disk;
         match &job {
             Job::Write(write) if self.spec.full => {
-                let recoverable = true;
+                let cause = skiff_storage::StoreCause::NoSpace;
                 let reason = "no room at all".to_owned();
-                return done(disk, Input::WriteFailed { write: write.id, recoverable, reason });
+                return done(disk, Input::WriteFailed { write: write.id, cause, reason });
             }
             Job::Write(write) => running.begun |= write.begin_after.is_some(),
             Job::Identify(identity) => {
@@ -357,7 +389,7 @@ impl Node {
             {
                 return done(disk, Input::Loaded { load: *load, result: Err(LoadError::Failed) });
             }
-            Job::TakeSnapshot { meta } if self.spec.snapshots_fail && !meta.is_stub() => {
+            Job::TakeSnapshot { meta, .. } if self.spec.snapshots_fail && !meta.is_stub() => {
                 let result = Err(NotKept { recoverable: true, reason: "no space".to_owned() });
                 return done(disk, Input::SnapshotTaken { position: meta.position, result });
             }

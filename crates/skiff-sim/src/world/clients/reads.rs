@@ -97,7 +97,7 @@ pub(super) fn check_lease_read(
     node: usize,
     response: &Response,
 ) -> Step {
-    let has_leases = cluster.nodes[node].policy().lease_drift_ppm.is_some();
+    let has_leases = cluster.nodes[node].settings().lease_drift_ppm.is_some();
     let is_expected = match response {
         Err(Refused::Unsupported { .. }) => {
             cluster.cx.reached.leases_refused += 1;

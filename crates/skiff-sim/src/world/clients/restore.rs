@@ -1,7 +1,7 @@
 //! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
 
 use skiff_replica::{
-    Index, Input, InstanceId, Instant, Job, LocalRequest, Task, Token,
+    Index, Input, InstanceId, Instant, Job, LocalRequest, Token,
     core::{NodeId, Raft},
     storage::{Opening, SnapshotSource},
 };
@@ -39,7 +39,7 @@ pub(super) fn check(
     let index = backup.info().meta.position.index;
     node.now = Instant(SECOND);
     for _ in 0..WAKEUPS_MAX {
-        for Task { job, .. } in node.run(input.take())? {
+        for job in node.run(input.take())? {
             match job {
                 Job::Apply(apply) if apply.tokens.iter().any(|it| it.1 == TOKEN) => return Ok(()),
                 Job::Refuse { .. } | Job::Stop(_) => Err(format!("the node emitted {job:?}"))?,

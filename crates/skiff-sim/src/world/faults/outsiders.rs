@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use skiff_replica::{
-    FEATURE_LEVEL, Index, Input, Job, ReplicaError, Standing, Task, Term,
+    FEATURE_LEVEL, Index, Input, Job, ReplicaError, Standing, Term,
     core::NodeId,
     storage::Opening,
     transport::{self as wire, Body, Envelope, Hello, Signal},
@@ -96,7 +96,7 @@ impl Contact<'_, '_> {
         while !signals.is_empty() && error.is_none() {
             let inputs =
                 signals.drain(..).map(|signal| Input::Signal { link: OUTSIDER_LINK, signal });
-            for Task { job, .. } in self.cluster.cx.check(CHECKER, second.run(inputs))? {
+            for job in self.cluster.cx.check(CHECKER, second.run(inputs))? {
                 match job {
                     Job::Send { envelope, .. } => {
                         signals.extend(self.send(Signal::Received(envelope))?)

@@ -89,7 +89,7 @@ impl Conditions {
 
     /// Whether a healthy voter, or with churn any running one, outranks the leader in priority.
     pub(super) fn is_outranked(&self, cluster: &Cluster<'_>, leader: usize) -> bool {
-        let priority = |node: usize| cluster.nodes[node].policy().priority;
+        let priority = |node: usize| cluster.nodes[node].settings().priority;
         // With churn, `healthy` lacks a voter that was down or joining when it was last updated.
         let voters = cluster
             .raft(leader)

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use skiff_replica::{
-    Input, InstanceId, Job, LinkId, Task,
+    Input, InstanceId, Job, LinkId,
     core::Message,
     storage::Opening,
     transport::{Answer, Body, Signal},
@@ -199,28 +199,28 @@ impl<'w> Lab<'w> {
     pub(super) fn step(&mut self, node: usize, input: Input) -> Fallible {
         let mut queue = VecDeque::from([Delivery { node, input }]);
         while let Some(Delivery { node, input }) = queue.pop_front() {
-            for task in self.nodes[node].process.run([input])? {
-                self.transmit(node, task, &mut queue);
+            for job in self.nodes[node].process.run([input])? {
+                self.transmit(node, job, &mut queue);
             }
         }
         Ok(())
     }
 
-    fn transmit(&mut self, node: usize, task: Task, queue: &mut VecDeque<Delivery>) {
-        match task.job {
+    fn transmit(&mut self, node: usize, job: Job, queue: &mut VecDeque<Delivery>) {
+        match job {
             Job::Connect { link, address } => {
                 let target = self.nodes.iter().position(|it| it.addresses.contains(&address));
                 let Some(target) = target else { return };
                 queue.extend(self.connect(End { node, link }, target));
             }
-            Job::Send { link: CLIENT_LINK, envelope } => {
+            Job::Send { link: CLIENT_LINK, envelope, .. } => {
                 if let Body::Answer(answer) = envelope.body {
                     self.answers.push(*answer);
                 }
             }
-            Job::Send { link, envelope } => {
+            Job::Send { link, envelope, follows_entries } => {
                 let Some(other) = self.opposite(End { node, link }) else { return };
-                let is_bulk = task.follows_entries || envelope.is_bulk();
+                let is_bulk = follows_entries || envelope.is_bulk();
                 if is_bulk && self.nodes[other.node].drops_bulk {
                     return;
                 }

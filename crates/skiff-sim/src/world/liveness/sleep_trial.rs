@@ -198,7 +198,7 @@ impl SleepTrial {
                 // A follower can defer only to a priority that it has received.
                 let outranked = followers.iter().copied().find(|node| {
                     let checkers = &cluster.cx.checkers;
-                    let own = cluster.nodes[*node].policy().priority;
+                    let own = cluster.nodes[*node].settings().priority;
                     let known = &checkers.processes[*node].sleep;
                     followers.iter().any(|it| known.priority_of(checkers.logs[*it].node) > own)
                 });

@@ -103,7 +103,7 @@ fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
 impl Probe {
     fn start(cx: &Context<'_>, node: &Node, successor: Option<Successor>) -> Fallible<Self> {
         let mut launcher = node.launcher(cx);
-        launcher.settings.policy.successor = successor;
+        launcher.settings.successor = successor;
         let process = Standalone::new(&launcher, launcher.open(&node.disk.files().fork())?)?;
         let mut probe = Self { process, dials: Vec::new(), recorded: None, refusals: 0 };
         probe.run([]).map(|()| probe)

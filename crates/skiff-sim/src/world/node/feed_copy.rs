@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skiff_replica::{
-    CopiedChunk, FeedResult, FeedTask, Index, Notice,
+    CopiedChunk, FeedResult, FeedTask, Index, Input,
     transport::{FeedChunk, FeedFetch},
 };
 
@@ -44,10 +44,7 @@ impl Node {
                 FeedResult::Read { peer, chunk: Some(self.read(fetch)) }
             }
         };
-        let now = self.now(cx);
-        if let Some(replica) = self.replica_mut() {
-            replica.notify(now, Notice::FeedTaskDone(result));
-        }
+        self.step(cx, Input::FeedTaskDone(result));
         Ok(())
     }
 

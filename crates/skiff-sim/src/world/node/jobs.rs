@@ -1,9 +1,9 @@
 //! Steps a running node's replica, and executes its storage and state machine jobs.
 
 use skiff_replica::{
-    Input, Job, Notice, Replica,
+    Input, Job, Replica,
     core::{Entry, LoadError, LoadId, Write},
-    storage::{DiskSpace, LogReader, StoreCause},
+    storage::{DiskSpace, LogReader},
 };
 
 use super::{
@@ -109,8 +109,9 @@ impl Node {
             | Job::Load { .. } => log.enqueue(cx, disk, job)?,
             Job::KeepPiece(chunk) => snapshots.enqueue(cx, disk, SnapshotJob::StoreChunk(chunk)),
             Job::ForgetPieces => snapshots.enqueue(cx, disk, SnapshotJob::DiscardChunks),
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                snapshots.begin_read(cx, disk, ChunkRead { transfer, position, offset, bytes_max });
+            Job::ReadPiece { transfer, position, offset, bytes_max, is_stream } => {
+                let read = ChunkRead { transfer, position, offset, bytes_max, is_stream };
+                snapshots.begin_read(cx, disk, read);
             }
             Job::Apply(ref apply) => {
                 if let Some(raft) = replica.raft() {
@@ -120,7 +121,8 @@ impl Node {
                 cx.checkers.processes[node].stalls.enqueued(now);
                 machine.enqueue(cx, job)?;
             }
-            Job::TakeSnapshot { ref meta } => {
+            // A stream stores nothing, so it cannot save the state.
+            Job::TakeSnapshot { ref meta, is_stream: false } => {
                 let verdict = cx.checkers.processes[node].rescue.snapshot_started(meta);
                 cx.checkers.strict("rescue", verdict)?;
                 machine.enqueue(cx, job)?;
@@ -166,14 +168,10 @@ impl Node {
         // The checkers already count the write as durable, so recovery must find it after this
         // crash.
         self.pass(cx, Point::AfterWrite);
-        let is_full = matches!(result, Input::WriteFailed { recoverable: true, .. });
+        let is_full = matches!(result, Input::WriteFailed { cause, .. } if cause.is_recoverable());
         if let (Job::Write(write), Input::Persisted { .. }) = (&job, &result) {
             let bytes: usize = write.entries.iter().map(Entry::size).sum();
             self.count_write(cx, bytes as u64);
-        }
-        if is_full {
-            // The simulated disk refuses writes only for a lack of space.
-            self.notify(cx, Notice::WriteFailureCause(StoreCause::NoSpace));
         }
         self.step(cx, result);
         if is_full && cx.plan.knobs.reserve_bytes.is_some() {
@@ -354,7 +352,7 @@ impl Node {
                 }
                 cx.reached.mends += u64::from(log.holes.is_empty());
             }
-            (_, Input::WriteFailed { write, recoverable: true, .. }) => {
+            (_, Input::WriteFailed { write, cause, .. }) if cause.is_recoverable() => {
                 cx.reached.full_disks += 1;
                 cx.checkers.write_refused(node, *write);
             }

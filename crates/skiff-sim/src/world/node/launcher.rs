@@ -1,7 +1,7 @@
 //! Derives a node's identities and settings from the plan, and opens its log and its replica.
 
 use skiff_replica::{
-    InstanceId, Instant, Replica, Start,
+    CommandClass, InstanceId, Instant, Replica, Start,
     core::NodeId,
     storage::{OnLostData, Opening, StoreError},
 };
@@ -51,10 +51,11 @@ impl Launcher<'_> {
     /// Creates the replica. Its seed differs for each node and each start.
     pub(super) fn replica(&self, start: Start) -> Result<Replica, String> {
         let seed = mix(self.plan.seed ^ mix((self.node as u64) << 32 ^ self.starts));
-        let NodeSettings { mut policy, min_election_timeout } = self.settings;
+        let drawn = self.settings;
         let knobs = &self.plan.knobs;
         let mut config = knobs.config(seed);
-        config.min_election_timeout = min_election_timeout.unwrap_or(config.min_election_timeout);
+        config.min_election_timeout =
+            drawn.min_election_timeout.unwrap_or(config.min_election_timeout);
         let instance = self.instance.map_or_else(|| wide(seed), |instance| instance.0);
         let mut settings = self.workload.settings(config, mix(seed ^ 7), instance);
         settings.address.clone_from(&self.address);
@@ -71,14 +72,25 @@ impl Launcher<'_> {
         settings.genesis_bytes = knobs.genesis_bytes.unwrap_or(settings.genesis_bytes);
         settings.reserve_bytes = knobs.reserve_bytes.unwrap_or_default();
         let is_drawn = self.plan.has(Feature::SomeSnapshotsOnDemand) && mix(seed ^ 71) & 1 == 0;
-        policy.snapshots_on_demand =
+        settings.snapshots_on_demand =
             settings.marks.kept && (is_drawn || self.plan.has(Feature::SnapshotsOnDemand));
-        policy.stream_genesis = policy.snapshots_on_demand;
-        policy.writes_environment |= self.plan.has(Feature::Environment);
-        policy.compares_rejections = self.plan.has(Feature::Rejections)
+        settings.stall_timeout = self.plan.stall_timeout;
+        settings.commit_interval = self.plan.commit_interval;
+        settings.feed_hold_bytes = u64::MAX;
+        settings.sleep = self.plan.has(Feature::Sleep);
+        settings.track_staleness = self.plan.has(Feature::Staleness);
+        settings.lease_drift_ppm = drawn.lease_drift_ppm;
+        settings.priority = drawn.priority;
+        settings.quota_bytes = drawn.quota_bytes;
+        settings.successor = drawn.successor;
+        // The checkers of quotas and full disks expect every command to be refused, also one of a
+        // user's state machine that frees space.
+        settings.classify = |_| CommandClass::default();
+        settings.writes_environment = self.plan.has(Feature::Environment);
+        settings.compares_rejections = self.plan.has(Feature::Rejections)
             || (self.plan.has(Feature::LateRejections) && self.starts > 1);
         let start = start.or_lost(OnLostData::Mend);
-        Replica::with_policy(self.now, settings, policy, start).map_err(|error| error.to_string())
+        Replica::new(self.now, settings, start).map_err(|error| error.to_string())
     }
 
     fn random_id(&self, salt: u64) -> u128 {

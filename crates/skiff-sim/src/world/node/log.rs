@@ -135,9 +135,9 @@ impl LogIo {
                 match log.append(std::slice::from_ref(write)).error {
                     None => Input::Persisted { write: write.id },
                     Some(error) => {
-                        let recoverable = error.is_recoverable();
+                        let cause = error.classify();
                         let reason = error.to_string();
-                        Input::WriteFailed { write: write.id, recoverable, reason }
+                        Input::WriteFailed { write: write.id, cause, reason }
                     }
                 }
             }

@@ -128,11 +128,12 @@ impl Machine {
                     cx.plan.has(Feature::PostponedCheckpoints) && cx.is_fault_phase();
                 self.is_checkpoint_postponed = may_postpone && !self.is_checkpoint_postponed;
                 if self.is_checkpoint_postponed {
-                    host.replica.notify(host.now, Notice::CheckpointPostponed(mark.position.index));
+                    let index = mark.position.index;
+                    host.replica.step(host.now, Input::CheckpointPostponed { index });
                 }
                 self.is_checkpoint_postponed
             }
-            Job::TakeSnapshot { meta } if meta.is_stub() && self.is_checkpoint_postponed => {
+            Job::TakeSnapshot { meta, .. } if meta.is_stub() && self.is_checkpoint_postponed => {
                 let now = cx.now();
                 cx.checkers.processes[self.node].rescue.snapshot_failed(now);
                 let reason = "its checkpoint is postponed".to_owned();
@@ -159,7 +160,7 @@ impl Machine {
                 Input::Restored { result: self.applier.restore(&content, *mark).map_err(text) }
             }
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
-            Job::TakeSnapshot { meta } => {
+            Job::TakeSnapshot { meta, is_stream } => {
                 let content = cx.check("snapshots", self.content(&meta))?;
                 cx.reference.record_genesis(meta.instance, meta.position, &meta.membership);
                 // Index 1 is the genesis, for which the checkers have seen no entry. A stub has no
@@ -172,7 +173,11 @@ impl Machine {
                     cx.checkers.snapshot_time(meta.position, meta.time)?;
                 }
                 // The replica gets the result once the snapshot is written.
-                host.snapshots.enqueue(cx, host.disk, SnapshotJob::Write { meta, content });
+                host.snapshots.enqueue(
+                    cx,
+                    host.disk,
+                    SnapshotJob::taking(meta, content, is_stream),
+                );
                 return Ok(());
             }
             Job::Checkpoint { mark } => {

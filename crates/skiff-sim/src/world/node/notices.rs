@@ -28,7 +28,7 @@ impl Node {
                 self.notify(cx, Notice::Detached(Some("the files were deleted".to_owned())));
             }
             Restriction::QuotaReached => {
-                let Some(quota) = self.policy().quota_bytes else { return };
+                let Some(quota) = self.settings().quota_bytes else { return };
                 self.notify(cx, Notice::QuotaUsage(quota));
             }
             // The limit reaches only a running core. A real driver therefore repeats the notice.

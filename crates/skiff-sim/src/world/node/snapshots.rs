@@ -1,10 +1,11 @@
 //! A process's snapshot writes, which run in order beside the log's, and its chunk reads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use skiff_replica::{
-    Chunk, Incoming, Input, NotKept, Position, read_piece,
-    storage::{SnapshotMeta, SnapshotStore},
+    Chunk, Incoming, Index, Input, NotKept, Position, read_piece,
+    storage::{SnapshotInfo, SnapshotMeta, SnapshotStore, measure},
     write_snapshot,
 };
 
@@ -17,7 +18,15 @@ const WRITE_BYTES: usize = 700;
 pub(super) enum SnapshotJob {
     StoreChunk(Chunk),
     DiscardChunks,
-    Write { meta: Box<SnapshotMeta>, content: Vec<u8> },
+    Write {
+        meta: Box<SnapshotMeta>,
+        content: Vec<u8>,
+    },
+    /// Prepares a backup that is served from memory, because no snapshot can be stored.
+    Stream {
+        meta: Box<SnapshotMeta>,
+        content: Bytes,
+    },
 }
 
 pub(super) struct ChunkRead {
@@ -25,6 +34,7 @@ pub(super) struct ChunkRead {
     pub(super) position: Position,
     pub(super) offset: u64,
     pub(super) bytes_max: usize,
+    pub(super) is_stream: bool,
 }
 
 #[derive(Default)]
@@ -33,6 +43,8 @@ pub(super) struct SnapshotIo {
     incoming: Incoming,
     writes: VecDeque<SnapshotJob>,
     reads: Vec<ChunkRead>,
+    /// The content of each streamed backup, by its last index.
+    streams: BTreeMap<Index, Bytes>,
 }
 
 impl SnapshotIo {
@@ -76,12 +88,24 @@ impl SnapshotIo {
         transfer: u64,
         offset: u64,
     ) -> Option<Input> {
-        let ChunkRead { position, bytes_max, .. } = self
+        let read = self
             .reads
             .extract_if(.., |it| it.transfer == transfer && it.offset == offset)
             .next()?;
-        let result = read_piece(store, position, offset, bytes_max).map_err(|it| it.to_string());
-        Some(Input::PieceRead { transfer, offset, result })
+        Some(self.read(store, &read))
+    }
+
+    /// Reads a chunk at once.
+    pub(super) fn read(&self, store: &dyn SnapshotStore, read: &ChunkRead) -> Input {
+        let &ChunkRead { transfer, position, offset, bytes_max, is_stream } = read;
+        let result = if is_stream {
+            let content = self.streams.get(&position.index);
+            let chunk = content.map(|content| chunk_at(content, offset, bytes_max));
+            chunk.ok_or_else(|| format!("there is no stream at {position}"))
+        } else {
+            read_piece(store, position, offset, bytes_max).map_err(|it| it.to_string())
+        };
+        Input::PieceRead { transfer, offset, result }
     }
 
     /// Executes a job at once.
@@ -111,18 +135,43 @@ impl SnapshotIo {
                 let result = written.map(Box::new).map_err(NotKept::from);
                 Some(Input::SnapshotTaken { position: meta.position, result })
             }
+            SnapshotJob::Stream { meta, content } => {
+                self.streams.insert(meta.position.index, content.clone());
+                let measured = measure(|offset| Ok(chunk_at(content, offset, usize::MAX)));
+                let result = measured.map(|(size, checksum)| {
+                    Box::new(SnapshotInfo { meta: (**meta).clone(), size, checksum })
+                });
+                Some(Input::SnapshotTaken { position: meta.position, result })
+            }
         }
     }
 }
 
+fn chunk_at(content: &Bytes, offset: u64, bytes_max: usize) -> Bytes {
+    let start = usize::try_from(offset).unwrap_or(usize::MAX).min(content.len());
+    let end = start.saturating_add(bytes_max).min(content.len());
+    content.slice(start..end)
+}
+
 impl SnapshotJob {
+    /// The job that completes a `Job::TakeSnapshot` with this content.
+    pub(super) fn taking(meta: Box<SnapshotMeta>, content: Vec<u8>, is_stream: bool) -> Self {
+        if is_stream {
+            Self::Stream { meta, content: content.into() }
+        } else {
+            Self::Write { meta, content }
+        }
+    }
+
     /// The position of the snapshot that this job made durable, if any.
     pub(super) fn made_durable(&self, result: &Input) -> Option<Position> {
         match (self, result) {
             (Self::StoreChunk(chunk), Input::PieceKept { result: Ok(()), .. }) => {
                 chunk.is_last().then_some(chunk.info.meta.position)
             }
-            (_, Input::SnapshotTaken { position, result: Ok(_) }) => Some(*position),
+            (Self::Write { .. }, Input::SnapshotTaken { position, result: Ok(_) }) => {
+                Some(*position)
+            }
             _ => None,
         }
     }

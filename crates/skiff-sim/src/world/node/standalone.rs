@@ -3,12 +3,16 @@
 use std::error::Error;
 
 use skiff_replica::{
-    Apply, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Task, Token, is_remote,
-    read_piece,
+    Apply, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Token, is_remote,
 };
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
-use super::{launcher::Launcher, machine::Machine, process::Process, snapshots::SnapshotJob};
+use super::{
+    launcher::Launcher,
+    machine::Machine,
+    process::Process,
+    snapshots::{ChunkRead, SnapshotJob},
+};
 use crate::{checker::no_storm::NoStorm, machine::Store};
 
 pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
@@ -65,8 +69,8 @@ impl Standalone {
         self.write.take_if(|write| write.done_at <= self.now).map(|write| write.result)
     }
 
-    /// Steps the replica, and runs its storage and state machine jobs. Returns all of its tasks.
-    pub(crate) fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible<Vec<Task>> {
+    /// Steps the replica, and runs its storage and state machine jobs. Returns all of its jobs.
+    pub(crate) fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible<Vec<Job>> {
         inputs.into_iter().for_each(|input| self.process.replica.step(self.now, input));
         if !self.is_machine_paused {
             for apply in std::mem::take(&mut self.unapplied) {
@@ -74,20 +78,20 @@ impl Standalone {
                 self.process.replica.step(self.now, Input::Applied { index });
             }
         }
-        let mut tasks = Vec::new();
-        while let Some(task) = self.process.replica.next_task() {
-            match self.execute(task.job.clone())? {
-                Some(result) if self.sync_time > 0 && matches!(task.job, Job::Write(_)) => {
+        let mut jobs = Vec::new();
+        while let Some(job) = self.process.replica.next_job() {
+            match self.execute(job.clone())? {
+                Some(result) if self.sync_time > 0 && matches!(job, Job::Write(_)) => {
                     let done_at = self.now.after(self.sync_time);
                     self.write = Some(PendingWrite { done_at, result });
                 }
                 Some(result) => self.process.replica.step(self.now, result),
                 None => {}
             }
-            tasks.push(task);
-            NoStorm::job(tasks.len().try_into()?)?;
+            jobs.push(job);
+            NoStorm::job(jobs.len().try_into()?)?;
         }
-        Ok(tasks)
+        Ok(jobs)
     }
 
     fn execute(&mut self, job: Job) -> Fallible<Option<Input>> {
@@ -115,17 +119,17 @@ impl Standalone {
                 applier.checkpoint(*mark)?;
                 Input::Checkpointed { position, result: Ok(()) }
             }
-            Job::TakeSnapshot { meta } => {
+            Job::TakeSnapshot { meta, is_stream } => {
                 let content = process.machine.content(&meta)?;
-                return Ok(process.run_snapshot_job(&SnapshotJob::Write { meta, content }));
+                return Ok(process.run_snapshot_job(&SnapshotJob::taking(meta, content, is_stream)));
             }
             Job::Digest { index } => Input::Digested {
                 index,
                 result: applier.digest(index).map_err(|it| it.to_string()),
             },
-            Job::ReadPiece { transfer, position, offset, bytes_max } => {
-                let result = read_piece(process.log.snapshots(), position, offset, bytes_max);
-                Input::PieceRead { transfer, offset, result: result.map_err(|it| it.to_string()) }
+            Job::ReadPiece { transfer, position, offset, bytes_max, is_stream } => {
+                let read = ChunkRead { transfer, position, offset, bytes_max, is_stream };
+                process.snapshots.read(process.log.snapshots(), &read)
             }
             Job::KeepPiece(chunk) => {
                 return Ok(process.run_snapshot_job(&SnapshotJob::StoreChunk(chunk)));

@@ -93,7 +93,7 @@ impl MachineTask {
         let is_held = has_holds && !ignores_holds;
         self.is_checkpoint_postponed = is_held && self.applied.history.awaits_store();
         if self.is_checkpoint_postponed {
-            self.mailbox.notify(Notice::CheckpointPostponed(position.index));
+            self.mailbox.input(Input::CheckpointPostponed { index: position.index });
             return Ok(());
         }
         let mut machine = self.machine.write().await;

@@ -34,8 +34,7 @@ impl Node {
 
     fn restarted_with(holds: &[u64], learners: &[NodeId]) -> Self {
         let mut cx = context();
-        cx.local.policy.feed_hold_bytes = 1000;
-        cx.local.policy.copy_held_feed = true;
+        cx.local.settings.feed_hold_bytes = 1000;
         let mut membership = Membership::of([NodeId(1)]);
         membership.learners.extend(learners);
         membership.wishes.insert(PEER, None);
@@ -108,7 +107,7 @@ impl Node {
     }
 
     fn profile(&self) -> FeedProfile {
-        self.retention.profile(Some(&self.member), &self.cx).unwrap()
+        self.retention.profile(Some(&self.member))
     }
 
     fn is_complete(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The I/O that a driver does for feed holds. Internal: it is not part of the API.
+//! The I/O that a driver does for feed holds.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use skiff_core::{Index, NodeId};
 use skiff_storage::InstanceId;
 use skiff_transport::{FeedChunk, FeedFetch};
 
-/// Work from [`Replica::next_feed_task`](crate::Replica::next_feed_task). Each task has one
+/// The work of a [`Job::Feed`](crate::Job::Feed). Each task has one
 /// [`FeedResult`]. At most one task uses the store of chunks at a time, apart from reads.
 #[doc(hidden)]
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum FeedTask {
     /// Find the stored chunks of this instance that are intact, and remove those that are corrupt
     /// or from another instance.
