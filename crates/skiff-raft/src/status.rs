@@ -337,72 +337,106 @@ impl FeedHoldStatus {
 }
 
 impl Status {
-    /// Builds the status from the two reports of the replica, the node's protocol logic. `status()`
-    /// has the Raft state, the members and the peers. `health()` has the conditions that restrict
-    /// what the node serves, and some details of members and connections, which are merged in here.
+    /// Builds the status from that of the replica, the node's protocol logic.
     ///
     /// The fields that the replica cannot know, such as the uptime and the write times, keep their
     /// defaults. The driver, which does the node's I/O, fills them in.
     pub(crate) fn of(replica: &replica::Replica) -> Self {
-        let mut status = Self::from(replica.status());
-        let health = replica.health();
-        for member in &mut status.members {
+        let from = replica.status();
+        let core = from.core.as_ref();
+        let index = |of: fn(&replica::core::Status) -> Index| core.map_or(0, |c| of(c).0);
+        let transfers: Vec<_> = from.sending.into_iter().chain(from.receiving).collect();
+        let mut members = core.map(members).unwrap_or_default();
+        let mut peers: Vec<_> =
+            from.peers.into_iter().map(|peer| peer_status(peer, &transfers)).collect();
+        for member in &mut members {
             // `members` has formatted this ID as hexadecimal, so parsing it cannot fail.
             let node = replica::core::NodeId(u128::from_str_radix(&member.node, 16).unwrap_or(0));
             // A connected member's handshake is more recent than the version in the membership.
-            member.machine_version = health.machine_versions.get(&node).copied().unwrap_or(0);
-            if let Some((old, raft)) = health.learner_successors.get(&node).zip(replica.raft()) {
+            member.machine_version = from.machine_versions.get(&node).copied().unwrap_or(0);
+            if let Some((old, raft)) = from.learner_successors.get(&node).zip(replica.raft()) {
                 member.replaces = raft.membership().nodes.get(old).map(|old| old.name.clone());
             }
             let is_member = |peer: &&mut PeerStatus| {
                 peer.id.as_ref() == Some(&member.name) && peer.address == member.address
             };
-            for peer in status.peers.iter_mut().filter(is_member) {
+            for peer in peers.iter_mut().filter(is_member) {
                 // The address counts as reachable only if this very member answers there. While a
                 // new node replaces a member, both can have the same name and address. `max` then
                 // keeps `true` if either answers.
-                let is_reached = health.reached.get(&peer.address) == Some(&node);
+                let is_reached = from.reached.get(&peer.address) == Some(&node);
                 peer.address_reachable = peer.address_reachable.max(Some(is_reached));
-                peer.lagging |= peer.connected && health.lagging.contains(&node);
+                peer.lagging |= peer.connected && from.lagging.contains(&node);
             }
         }
-        for peer in &mut status.peers {
-            peer.rejection = health.rejections.get(&peer.address).cloned();
+        for peer in &mut peers {
+            peer.rejection = from.rejections.get(&peer.address).cloned();
         }
         // A conflict is a contact with another *instance* of the cluster: one of the same name that
         // was bootstrapped, restored or recovered separately. A conflict makes the node unready
         // only if clients may mean the other instance.
-        let conflict = health.conflicts.iter().find(|conflict| conflict.fails_readiness);
+        let conflict = from.conflicts.iter().find(|conflict| conflict.fails_readiness);
         Self {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
-            feature_level: Some(health.feature_level),
-            feature_level_in_use: health.feature_level_in_use,
-            election_timeout_ms: Some(health.election_timeout / MILLISECOND),
-            disk_full: health.disk_full,
-            disk_hung: health.disk_hung,
-            quota_bytes: health.quota_bytes,
-            feed_holds: health.feed_holds.into_iter().map(FeedHoldStatus::of).collect(),
-            priority: health.priority,
-            last_resort: health.last_resort,
-            unavailable: health.unavailable,
-            lease_ms: health.lease.map(|nanos| nanos / MILLISECOND),
-            replaying: health.replaying,
-            replay_end: health.replay_end.map(|index| index.0),
-            stalled_ms: health.stalled.map(|nanos| nanos / MILLISECOND),
-            commit_stalled_ms: health.commit_stalled.map(|nanos| nanos / MILLISECOND),
-            unreadable_state: replica.unreadable_state(),
-            writes_refused: health.writes_refused,
-            writes_refused_cause: health.refusal_cause.map(|cause| cause.as_str().to_owned()),
+            feature_level: Some(from.feature_level),
+            feature_level_in_use: from.feature_level_in_use,
+            election_timeout_ms: Some(from.election_timeout / MILLISECOND),
+            disk_full: from.disk_full,
+            disk_hung: from.disk_hung,
+            quota_bytes: from.quota_bytes,
+            feed_holds: from.feed_holds.into_iter().map(FeedHoldStatus::of).collect(),
+            priority: from.priority,
+            last_resort: from.last_resort,
+            unavailable: from.unavailable,
+            lease_ms: from.lease.map(|nanos| nanos / MILLISECOND),
+            replaying: from.replaying,
+            replay_end: from.replay_end.map(|index| index.0),
+            stalled_ms: from.stalled.map(|nanos| nanos / MILLISECOND),
+            commit_stalled_ms: from.commit_stalled.map(|nanos| nanos / MILLISECOND),
+            unreadable_state: from.unreadable_state,
+            writes_refused: from.writes_refused,
+            writes_refused_cause: from.refusal_cause.map(|cause| cause.as_str().to_owned()),
             // The first reason that applies. `detached` means that the store's files were deleted,
             // moved, replaced or truncated while the node ran.
-            unready: health
+            unready: from
                 .detached
                 .or_else(|| conflict.map(|one| one.description.clone()))
-                .or_else(|| health.disk_hung.then(|| DISK_HUNG.to_owned())),
-            conflicts: health.conflicts.into_iter().map(|one| one.description).collect(),
-            superseded_by: health.superseded_by.map(|instance| format!("{:032x}", instance.0)),
-            admission: health.admission.as_str().to_owned(),
-            ..status
+                .or_else(|| from.disk_hung.then(|| DISK_HUNG.to_owned())),
+            conflicts: from.conflicts.into_iter().map(|one| one.description).collect(),
+            superseded_by: from.superseded_by.map(|instance| format!("{:032x}", instance.0)),
+            admission: from.admission.as_str().to_owned(),
+            node: format!("{:032x}", from.node.0),
+            instance: from.instance.map(|instance| format!("{:032x}", instance.0)),
+            standing: NodeStanding::of(from.standing).to_string(),
+            state: from.state.as_str().to_owned(),
+            term: from.term.0,
+            leader_address: from.leader.as_ref().map(|leader| leader.address.clone()),
+            leader: from.leader.map(|leader| leader.name),
+            voter: from.voter,
+            first: from.first.0,
+            last: index(|core| core.last.index),
+            durable: index(|core| core.durable),
+            committed: index(|core| core.committed),
+            applied: index(|core| core.applied),
+            snapshot: from.snapshot.0,
+            equal: from.equal.map(|(index, _)| index.0),
+            equal_ms: from.equal.map(|(_, nanos)| nanos / MILLISECOND),
+            log_bytes: from.room.as_ref().map(|room| room.log),
+            disk_free_bytes: from.room.as_ref().map(|room| room.free),
+            disk_preallocated_bytes: from.room.as_ref().map(|room| room.own),
+            disk_total_bytes: from.room.as_ref().map(|room| room.total),
+            voters: core.map_or(0, |core| core.membership.voters.len()),
+            tolerates: from.tolerates,
+            members,
+            peers,
+            waiting_for: from.waiting_for.iter().map(ToString::to_string).collect(),
+            refused: from.refused,
+            waiting_calls: from.waiting_calls,
+            waiting_bytes: from.waiting_bytes,
+            id: from.name,
+            cluster: from.cluster,
+            address: from.address,
+            ..Self::default()
         }
     }
 
@@ -479,48 +513,6 @@ impl Status {
 }
 
 const DISK_HUNG: &str = "the host's disk does not complete writes";
-
-impl From<replica::Status> for Status {
-    fn from(from: replica::Status) -> Self {
-        let core = from.core.as_ref();
-        let transfers: Vec<_> = from.sending.into_iter().chain(from.receiving).collect();
-        let index = |of: fn(&replica::core::Status) -> Index| core.map_or(0, |c| of(c).0);
-        Self {
-            node: format!("{:032x}", from.node.0),
-            instance: from.instance.map(|instance| format!("{:032x}", instance.0)),
-            standing: NodeStanding::of(from.standing).to_string(),
-            state: from.state.as_str().to_owned(),
-            term: from.term.0,
-            leader_address: from.leader.as_ref().map(|leader| leader.address.clone()),
-            leader: from.leader.map(|leader| leader.name),
-            voter: from.voter,
-            first: from.first.0,
-            last: index(|core| core.last.index),
-            durable: index(|core| core.durable),
-            committed: index(|core| core.committed),
-            applied: index(|core| core.applied),
-            snapshot: from.snapshot.0,
-            equal: from.equal.map(|(index, _)| index.0),
-            equal_ms: from.equal.map(|(_, nanos)| nanos / MILLISECOND),
-            log_bytes: from.room.as_ref().map(|room| room.log),
-            disk_free_bytes: from.room.as_ref().map(|room| room.free),
-            disk_preallocated_bytes: from.room.as_ref().map(|room| room.own),
-            disk_total_bytes: from.room.as_ref().map(|room| room.total),
-            voters: core.map_or(0, |core| core.membership.voters.len()),
-            tolerates: from.tolerates,
-            members: core.map(members).unwrap_or_default(),
-            peers: from.peers.into_iter().map(|peer| peer_status(peer, &transfers)).collect(),
-            waiting_for: from.waiting_for.iter().map(ToString::to_string).collect(),
-            refused: from.refused,
-            waiting_calls: from.waiting_calls,
-            waiting_bytes: from.waiting_bytes,
-            id: from.name,
-            cluster: from.cluster,
-            address: from.address,
-            ..Self::default()
-        }
-    }
-}
 
 fn members(core: &replica::core::Status) -> Vec<MemberStatus> {
     let all = &core.membership;

@@ -89,8 +89,7 @@ pub use skiff_transport as transport;
 pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
 pub use start::Start;
 pub use status::{
-    Conflict, Health, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus,
-    Waiting,
+    Conflict, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus, Waiting,
 };
 #[doc(hidden)]
 pub use status::{RefusalCause, ShortTimeouts, TimeoutEvidence};

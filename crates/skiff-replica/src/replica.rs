@@ -63,7 +63,7 @@ use crate::{
     sleep::Sleep,
     snapshot::Snapshots,
     start::Start,
-    status::{Health, PeerStatus, ShortTimeouts, Status},
+    status::{PeerStatus, ShortTimeouts, Status},
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
@@ -363,32 +363,7 @@ impl Replica {
     /// The node's status.
     #[must_use]
     pub fn status(&self) -> Status {
-        report::status(&self.phase, &self.bootstrap, &self.snapshots, &self.progress, &self.cx)
-    }
-
-    /// Why the state machine cannot read the initial state or a snapshot that this node needs.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn unreadable_state(&self) -> Option<String> {
-        match self.snapshots.receiver.waits_for_upgrade(self.raft()) {
-            Some(crate::status::Waiting::Snapshot { reason }) => Some(reason),
-            _ if self.raft().is_none() => self.bootstrap.unreadable_genesis().map(str::to_owned),
-            _ => None,
-        }
-    }
-
-    /// Conditions that restrict what the node serves.
-    #[must_use]
-    pub fn health(&self) -> Health {
-        report::health(
-            &self.phase,
-            self.replay.as_ref(),
-            &self.application,
-            &self.retention,
-            &self.progress,
-            &self.cx,
-        )
+        report::status(self)
     }
 
     /// The evidence that the election timeouts are too short. Internal; not a stable API.

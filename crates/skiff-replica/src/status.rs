@@ -69,6 +69,63 @@ pub struct Status {
     pub equal: Option<(Index, u64)>,
     /// The Raft core's status, once the node is a member.
     pub core: Option<core::Status>,
+    /// See [`Replica::is_replaying`](crate::Replica::is_replaying).
+    pub replaying: bool,
+    /// The index at which the replay ends, while it lasts and that index is known.
+    pub replay_end: Option<Index>,
+    /// The node's [priority](crate::Settings::priority).
+    pub priority: u32,
+    /// Whether the node is a [last resort](crate::Settings::last_resort).
+    pub last_resort: bool,
+    /// Whether the application [cannot serve](crate::Notice::Available).
+    pub unavailable: bool,
+    /// Whether the disk of the replica's host has stopped completing writes.
+    pub disk_hung: bool,
+    /// The nanoseconds left of this leader's lease; `None` without a valid one.
+    pub lease: Option<u64>,
+    /// Why the node refuses writes while it leads.
+    pub writes_refused: Option<String>,
+    /// The kind of that reason.
+    pub refusal_cause: Option<RefusalCause>,
+    /// Why the store's files are no longer in its directory.
+    pub detached: Option<String>,
+    /// Recent contacts with other instances of the cluster.
+    pub conflicts: Vec<Conflict>,
+    /// The admission policy in force on this node.
+    pub admission: Admission,
+    /// The state machine version that each member last reported.
+    pub machine_versions: BTreeMap<NodeId, u32>,
+    /// Nanoseconds without progress, if the state machine is
+    /// [stalled](crate::Event::MachineStalled).
+    pub stalled: Option<u64>,
+    /// Whether the node's own disk is too full for writes.
+    pub disk_full: bool,
+    /// The highest feature level that the node supports.
+    pub feature_level: u32,
+    /// The feature level that the cluster uses, at least 1; `None` without a membership.
+    pub feature_level_in_use: Option<u32>,
+    /// The `max_election_timeout` in nanoseconds.
+    pub election_timeout: u64,
+    /// The node that answers at each dialled address whose connection is up.
+    pub reached: BTreeMap<String, NodeId>,
+    /// Why the node at a dialled address was rejected.
+    pub rejections: BTreeMap<String, String>,
+    /// The node's [quota](crate::Settings::quota_bytes).
+    pub quota_bytes: Option<u64>,
+    /// The feed holds, in order of name.
+    pub feed_holds: Vec<HeldLog>,
+    /// The instance that has [superseded](crate::Event::Superseded) this node's.
+    pub superseded_by: Option<InstanceId>,
+    /// The connected voters that lack an entry older than ten times `max_election_timeout`, and at
+    /// least 3 s, although they have had that time and free space to store it. Leader only.
+    pub lagging: BTreeSet<NodeId>,
+    /// Nanoseconds for which this leader has committed none of its waiting entries, once that
+    /// exceeds the same limit.
+    pub commit_stalled: Option<u64>,
+    /// The learner that each of these learners is to replace.
+    pub learner_successors: BTreeMap<NodeId, NodeId>,
+    /// Why the state machine cannot read the initial state or a snapshot that this node needs.
+    pub unreadable_state: Option<String>,
 }
 
 /// A node's Raft role, named as in the 2014 API.
@@ -113,69 +170,6 @@ impl From<StateName> for State {
             StateName::Leader => Self::Leader,
         }
     }
-}
-
-/// Complements [`Status`]; see [`Replica::health`](crate::Replica::health).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Health {
-    /// See [`Replica::is_replaying`](crate::Replica::is_replaying).
-    pub replaying: bool,
-    /// The index at which the replay ends, while it lasts and that index is known.
-    pub replay_end: Option<Index>,
-    /// The node's [priority](crate::Settings::priority).
-    pub priority: u32,
-    /// Whether the node is a [last resort](crate::Settings::last_resort).
-    pub last_resort: bool,
-    /// Whether the application [cannot serve](crate::Notice::Available).
-    pub unavailable: bool,
-    /// Whether the disk of the replica's host has stopped completing writes.
-    pub disk_hung: bool,
-    /// The nanoseconds left of this leader's lease; `None` without a valid one.
-    pub lease: Option<u64>,
-    /// Why the node refuses writes while it leads.
-    pub writes_refused: Option<String>,
-    /// The kind of that reason. Internal; not a stable API.
-    #[doc(hidden)]
-    pub refusal_cause: Option<RefusalCause>,
-    /// Why the store's files are no longer in its directory.
-    pub detached: Option<String>,
-    /// Recent contacts with other instances of the cluster.
-    pub conflicts: Vec<Conflict>,
-    /// The admission policy in force on this node.
-    pub admission: Admission,
-    /// The state machine version that each member last reported.
-    pub machine_versions: BTreeMap<NodeId, u32>,
-    /// Nanoseconds without progress, if the state machine is
-    /// [stalled](crate::Event::MachineStalled).
-    pub stalled: Option<u64>,
-    /// Whether the node's own disk is too full for writes.
-    pub disk_full: bool,
-    /// The highest feature level that the node supports.
-    pub feature_level: u32,
-    /// The feature level that the cluster uses, at least 1; `None` without a membership.
-    pub feature_level_in_use: Option<u32>,
-    /// The `max_election_timeout` in nanoseconds.
-    pub election_timeout: u64,
-    /// The node that answers at each dialled address whose connection is up.
-    pub reached: BTreeMap<String, NodeId>,
-    /// Why the node at a dialled address was rejected.
-    pub rejections: BTreeMap<String, String>,
-    /// The node's [quota](crate::Settings::quota_bytes).
-    pub quota_bytes: Option<u64>,
-    /// The feed holds, in order of name.
-    pub feed_holds: Vec<HeldLog>,
-    /// The instance that has [superseded](crate::Event::Superseded) this node's.
-    pub superseded_by: Option<InstanceId>,
-    /// The connected voters that lack an entry older than ten times `max_election_timeout`, and at
-    /// least 3 s, although they have had that time and free space to store it. Leader only.
-    pub lagging: BTreeSet<NodeId>,
-    /// Nanoseconds for which this leader has committed none of its waiting entries, once that
-    /// exceeds the same limit.
-    pub commit_stalled: Option<u64>,
-    /// The learner that each of these learners is to replace. Internal; not a stable API.
-    #[doc(hidden)]
-    pub learner_successors: BTreeMap<NodeId, NodeId>,
 }
 
 /// Why a node refuses writes. Internal; not a stable API.

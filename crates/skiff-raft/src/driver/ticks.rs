@@ -181,7 +181,7 @@ impl Driver {
         {
             return;
         }
-        let Some(end) = self.replica.health().replay_end else { return };
+        let Some(end) = self.replica.status().replay_end else { return };
         self.replay_explained_at = Some(self.now);
         let applied = self.machine.applied_log().index();
         self.emit(Event::Remark(format!(

@@ -12,32 +12,28 @@ use skiff_core::{self as core, Index, NodeId, Raft, quorum};
 use skiff_storage::Standing;
 use skiff_transport::{self as wire, Hello};
 
-use super::phase::{Exit, Phase};
+use super::{
+    Replica,
+    phase::{Exit, Phase},
+};
 use crate::{
-    apply::Retention,
     bootstrap::Bootstrap,
     context::Context,
-    membership::{self, admission, fitness::Application, progress::Progress, replacement},
+    membership::{self, admission, progress::Progress, replacement},
     peers::{addresses, supersession},
     requests::{Replay, validation::full_quorum},
-    snapshot::Snapshots,
-    status::{Health, PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
+    status::{PeerProgress, PeerStatus, State, Status, TrailsBy, Waiting},
     stored::Durable,
     types::LinkId,
     view::View,
 };
 
-/// The node's role, progress and peers, and what it is waiting for.
+/// The node's role, progress and peers, what it is waiting for, and what restricts its service.
 ///
 /// The core runs only in the `Member` phase. In any other, the role is `Idle`, and the term and the
 /// indexes are zero.
-pub(super) fn status(
-    phase: &Phase,
-    bootstrap: &Bootstrap,
-    snapshots: &Snapshots,
-    progress: &Progress,
-    cx: &Context,
-) -> Status {
+pub(super) fn status(replica: &Replica) -> Status {
+    let Replica { phase, bootstrap, snapshots, progress, application, retention, cx, .. } = replica;
     let identity = &cx.local.identity;
     let view = phase.view();
     let core = view.raft.map(Raft::status);
@@ -58,7 +54,27 @@ pub(super) fn status(
         Phase::Joining(_) | Phase::Exiting(..) => Vec::new(),
     };
     // In any phase, the node may need a snapshot that its state machine cannot read.
-    waiting_for.extend(snapshots.receiver.waits_for_upgrade(view.raft));
+    let upgrade = snapshots.receiver.waits_for_upgrade(view.raft);
+    let unreadable_state = match &upgrade {
+        Some(Waiting::Snapshot { reason }) => Some(reason.clone()),
+        _ if view.raft.is_none() => bootstrap.unreadable_genesis().map(str::to_owned),
+        _ => None,
+    };
+    waiting_for.extend(upgrade);
+    let members = view.members.into_iter().flat_map(|members| &members.nodes);
+    let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
+    // A leader also refuses writes while its quorum needs a voter whose disk is full.
+    let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
+    let refusal = cx.space().refusal(0).or_else(quorum);
+    let lacks_space = cx.space().is_low() || (cx.space().is_full() && !cx.space().is_blocked());
+    let dials = || cx.links().dials().iter();
+    // For each dialled address: the node that answers there, or why it was rejected.
+    let reached =
+        dials().filter_map(|dial| Some((dial.address.clone(), cx.links().peer(dial.link?)?.node)));
+    let rejections =
+        dials().filter_map(|dial| Some((dial.address.clone(), dial.rejection.clone()?)));
+    let lease = view.raft.and_then(Raft::lease).map(|lease| lease.until.since(cx.local.now));
+    let superseded = phase.superseded_by().map(|successor| supersession(successor, &cx.local));
     Status {
         name: identity.name.clone(),
         node: identity.node,
@@ -88,46 +104,9 @@ pub(super) fn status(
         // The last index at which this node's digest matched a majority, and how long ago.
         equal: if let Phase::Member(member) = phase { member.last_agreement(cx) } else { None },
         core,
-    }
-}
-
-/// What `status` leaves out: the conditions that restrict what the node serves, its peers' versions
-/// and addresses, and some of its settings.
-///
-/// Of those settings, `priority` and `last_resort` rank the node as a candidate for leadership.
-/// `quota_bytes` is the size of the state at which a leader accepts only commands that free space.
-/// The admission policy says whether a new node needs an invitation to join.
-///
-/// `replay` is set until a restarted node has applied its stored log again. A node that joins an
-/// existing cluster may have it set too, until it has caught up. `application` has the
-/// application's own report on whether it can serve. `retention` keeps the log after the *feed
-/// holds*, the positions of the change feed's consumers.
-pub(super) fn health(
-    phase: &Phase,
-    replay: Option<&Replay>,
-    application: &Application,
-    retention: &Retention,
-    progress: &Progress,
-    cx: &Context,
-) -> Health {
-    let view = phase.view();
-    let members = view.members.into_iter().flat_map(|members| &members.nodes);
-    let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
-    // A leader also refuses writes while its quorum needs a voter whose disk is full.
-    let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
-    let refusal = cx.space().refusal(0).or_else(quorum);
-    let lacks_space = cx.space().is_low() || (cx.space().is_full() && !cx.space().is_blocked());
-    let dials = || cx.links().dials().iter();
-    // For each dialled address: the node that answers there, or why it was rejected.
-    let reached =
-        dials().filter_map(|dial| Some((dial.address.clone(), cx.links().peer(dial.link?)?.node)));
-    let rejections =
-        dials().filter_map(|dial| Some((dial.address.clone(), dial.rejection.clone()?)));
-    let lease = view.raft.and_then(Raft::lease).map(|lease| lease.until.since(cx.local.now));
-    let superseded = phase.superseded_by().map(|successor| supersession(successor, &cx.local));
-    Health {
-        replaying: replay.is_some(),
-        replay_end: replay.and_then(Replay::end),
+        unreadable_state,
+        replaying: replica.is_replaying(),
+        replay_end: replica.replay.as_ref().and_then(Replay::end),
         priority: cx.local.settings.priority,
         last_resort: cx.local.settings.last_resort,
         unavailable: application.is_unavailable(),

@@ -55,13 +55,13 @@ fn names_that_led_to_the_wrong_members_are_resolved_again() {
     ["a", "b"].into_iter().for_each(|name| world.start(name));
     world.run(2 * SECOND);
     for node in ["a", "c"] {
-        let reason = world.health(node).rejections.remove("b:1").unwrap_or_default();
+        let reason = world.status(node).rejections.remove("b:1").unwrap_or_default();
         assert!(reason.contains("`a`, which advertises a:1, answered instead of `b`"), "{reason}");
     }
     ["a", "b"].into_iter().for_each(|name| world.alias(&format!("{name}:1"), name));
     world.run(3 * SECOND);
     for node in ["a", "b", "c"] {
-        assert_eq!((world.health(node).reached.len(), world.health(node).rejections.len()), (2, 0));
+        assert_eq!((world.status(node).reached.len(), world.status(node).rejections.len()), (2, 0));
     }
     world.crash("c");
     world.elect_among(|name| name != "c");

@@ -17,20 +17,20 @@ fn a_voter_that_stores_nothing_is_no_fault_tolerance_and_no_quorum() {
     assert_eq!(world.status(&leader).tolerates, Some(1), "a short lag is normal");
     world.run(2 * SECOND);
     assert_eq!(world.status(&leader).tolerates, Some(0));
-    assert_eq!(world.health(&leader).lagging, [world.status(&deaf).node].into());
-    assert_eq!(world.health(&leader).commit_stalled, None);
+    assert_eq!(world.status(&leader).lagging, [world.status(&deaf).node].into());
+    assert_eq!(world.status(&leader).commit_stalled, None);
 
     world.crash(&other);
     world.command(&leader, 1);
     world.run(4 * SECOND);
-    assert!(world.health(&leader).commit_stalled >= Some(3 * SECOND));
+    assert!(world.status(&leader).commit_stalled >= Some(3 * SECOND));
 
     world.spec(&deaf).drops_entries = false;
     world.start(&other);
     world.run(3 * SECOND);
     assert_eq!(world.status(&leader).tolerates, Some(1));
-    assert!(world.health(&leader).lagging.is_empty());
-    assert_eq!(world.health(&leader).commit_stalled, None);
+    assert!(world.status(&leader).lagging.is_empty());
+    assert_eq!(world.status(&leader).commit_stalled, None);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_leader_that_always_has_uncommitted_entries_is_healthy() {
         world.command(&leader, 1);
         world.run(20 * MS);
         assert_eq!(world.status(&leader).tolerates, Some(1));
-        assert_eq!(world.health(&leader).commit_stalled, None);
+        assert_eq!(world.status(&leader).commit_stalled, None);
     }
 }
 
@@ -55,6 +55,6 @@ fn a_new_leader_does_not_take_unknown_progress_for_lag() {
     world.run(10 * SECOND);
     world.crash(&old);
     let new = world.elect_among(|name| *name != old);
-    assert!(world.health(&new).lagging.is_empty());
-    assert_eq!(world.health(&new).commit_stalled, None);
+    assert!(world.status(&new).lagging.is_empty());
+    assert_eq!(world.status(&new).commit_stalled, None);
 }

@@ -42,14 +42,14 @@ fn a_stalled_leader_transfers_leadership_and_reports_the_stall_once() {
     world.spec(&leader).machine = STUCK;
     let call = world.command(&leader, 1);
     world.run(STALL_TIMEOUT);
-    assert_eq!((world.leader(), world.health(&leader).stalled), (Some(leader.clone()), None));
+    assert_eq!((world.leader(), world.status(&leader).stalled), (Some(leader.clone()), None));
     world.run(50 * MS);
     assert_ne!(world.leader().unwrap(), leader);
-    assert!(world.health(&leader).stalled >= Some(STALL_TIMEOUT));
+    assert!(world.status(&leader).stalled >= Some(STALL_TIMEOUT));
     assert_eq!(world.wait(&call), Answer::Response(1));
     world.run(MS);
     assert_eq!(
-        (reports(&world, &leader), world.health(&leader).stalled),
+        (reports(&world, &leader), world.status(&leader).stalled),
         (vec![true, false], None)
     );
 }
@@ -65,7 +65,7 @@ fn leadership_stays_if_all_are_stuck() {
     assert_eq!((world.leader(), world.status(&leader).term), (Some(leader), term));
     for name in world.names() {
         assert_eq!(
-            (reports(&world, &name), world.health(&name).stalled),
+            (reports(&world, &name), world.status(&name).stalled),
             (vec![true, false], None)
         );
     }

@@ -71,7 +71,7 @@ impl Events {
         must(!self.is_waiting || !status.waiting_for.is_empty(), || {
             "the node's wait ended without an event".to_owned()
         })?;
-        must(!self.is_disk_full || replica.health().writes_refused.is_some(), || {
+        must(!self.is_disk_full || replica.status().writes_refused.is_some(), || {
             "the disk has free space again without an event".to_owned()
         })
     }

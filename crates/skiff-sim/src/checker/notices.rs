@@ -108,9 +108,9 @@ impl Notices {
 
 /// Checks a member that has learned that `written` bytes were free before it wrote as many.
 pub(crate) fn measured(replica: &Replica, written: u64) -> Verdict {
-    let health = replica.health();
+    let status = replica.status();
     // A node without its files does not report its disk as full too.
-    must(health.disk_full || health.detached.is_some(), || {
+    must(status.disk_full || status.detached.is_some(), || {
         format!("the {written} bytes written during a measurement still count as free")
     })
 }

@@ -252,11 +252,6 @@ impl World {
         running.expect("the node runs").replica.status()
     }
 
-    pub(crate) fn health(&self, name: &str) -> skiff_replica::Health {
-        let running = self.nodes[name].running.as_ref();
-        running.expect("the node runs").replica.health()
-    }
-
     /// Makes the node's state machine diverge without changing its value.
     pub(crate) fn corrupt(&mut self, name: &str) {
         self.node_mut(name).corrupt();

@@ -26,7 +26,7 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             Ok(())
         }
         Event::TransferStarted { .. } => {
-            cx.coverage.stall_transfers += u64::from(replica.health().stalled.is_some());
+            cx.coverage.stall_transfers += u64::from(replica.status().stalled.is_some());
             Ok(())
         }
         Event::LogCompacted { base } => {
@@ -50,7 +50,7 @@ fn check(Cluster { cx, nodes, .. }: &mut Cluster<'_>, node: usize, event: &Event
             let verdict = if is_stalled { stalls.stalled(now, timeout) } else { stalls.resumed() };
             cx.check("stalls", verdict)?;
             let agrees =
-                replica.health().stalled.is_some() == is_stalled || replica.raft().is_none();
+                replica.status().stalled.is_some() == is_stalled || replica.raft().is_none();
             cx.require("stalls", agrees, || format!("the health contradicts {event:?}"))
         }
         // No fault changes a response.

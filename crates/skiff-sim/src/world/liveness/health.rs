@@ -100,11 +100,11 @@ fn expect(cluster: &LabCluster<'_>, lagging: &[usize], when: &str) -> Fallible {
         is_commit_stalled: lagging == cluster.followers(),
     };
     let leader = cluster.replica(cluster.leader);
-    let health = leader.health();
+    let status = leader.status();
     let actual = Report {
         tolerates: leader.status().tolerates,
-        lagging: health.lagging,
-        is_commit_stalled: health.commit_stalled.is_some(),
+        lagging: status.lagging,
+        is_commit_stalled: status.commit_stalled.is_some(),
     };
     Ok(must(actual == expected, || format!("{when}, the leader has {actual:?}, not {expected:?}"))?)
 }

@@ -96,7 +96,7 @@ fn check_instances(lab: &mut Lab<'_>, second: Second, random: &mut fastrand::Rng
     }
     lab.settle()?;
     for node in 0..2 {
-        let conflicts = lab.nodes[node].process.replica().health().conflicts;
+        let conflicts = lab.nodes[node].process.replica().status().conflicts;
         let is_right = match second {
             Second::Sibling => conflicts.iter().any(|conflict| conflict.fails_readiness),
             _ => conflicts.is_empty(),
@@ -105,7 +105,7 @@ fn check_instances(lab: &mut Lab<'_>, second: Second, random: &mut fastrand::Rng
     }
     lab.nodes[1].addresses.clear();
     lab.settle()?;
-    let conflicts = lab.nodes[0].process.replica().health().conflicts;
+    let conflicts = lab.nodes[0].process.replica().status().conflicts;
     Ok(must(conflicts.is_empty(), || format!("a conflict outlasts its cause: {conflicts:?}"))?)
 }
 

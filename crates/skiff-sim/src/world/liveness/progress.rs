@@ -139,7 +139,7 @@ impl Progress {
         }
         // Nodes measure their free space once a second, so a full disk outlasts its fault.
         let mut replicas = healthy.iter().filter_map(|node| cluster.nodes[*node].replica());
-        if replicas.any(|replica| replica.health().writes_refused.is_some()) {
+        if replicas.any(|replica| replica.status().writes_refused.is_some()) {
             return Ok(Some("a node still refuses writes for lack of space"));
         }
         if !probe(subject, &mut self.round.command, leader, Request::Command)? {

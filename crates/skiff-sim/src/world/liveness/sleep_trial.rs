@@ -116,7 +116,7 @@ impl SleepTrial {
         let is_outranked =
             cluster.leader().is_some_and(|it| subject.conditions.is_outranked(cluster, it));
         let is_full =
-            |node: usize| cluster.nodes[node].replica().is_some_and(|it| it.health().disk_full);
+            |node: usize| cluster.nodes[node].replica().is_some_and(|it| it.status().disk_full);
         let awaits_disks = match stage {
             Stage::DisksFilled => !cluster.all().all(is_full),
             Stage::FollowersFreed => cluster.leader().is_some_and(is_full),

@@ -111,7 +111,7 @@ impl Probe {
 
     fn takes_part(&self) -> bool {
         let is_ready =
-            self.process.replica().health().conflicts.iter().all(|one| !one.fails_readiness);
+            self.process.replica().status().conflicts.iter().all(|one| !one.fails_readiness);
         self.process.replica().raft().is_some() && is_ready
     }
 
@@ -155,8 +155,8 @@ impl Probe {
     }
 
     fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible {
-        for task in self.process.run(inputs)? {
-            match task.job {
+        for job in self.process.run(inputs)? {
+            match job {
                 Job::Connect { link, address } => self.dials.push(Dial { link, address }),
                 Job::Close { link } => self.dials.retain(|dial| dial.link != link),
                 Job::Refuse { .. } => self.refusals += 1,
