@@ -41,8 +41,10 @@ pub enum StartError {
     /// The state machine could not be opened.
     #[error("cannot open the state machine: {reason}")]
     Machine {
-        /// The state machine's error.
+        /// The state machine's error message.
         reason: String,
+        /// The class of that error.
+        kind: MachineErrorKind,
     },
     /// There is no tokio runtime.
     #[error("a node must be started inside a tokio runtime with time enabled")]
@@ -195,9 +197,7 @@ impl StartError {
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Store(error) | Self::Host(HostError::Journal(error)) => error.is_damage(),
-            Self::Machine { reason } => {
-                matches!(MachineErrorKind::of(reason.as_str()), MachineErrorKind::Corruption)
-            }
+            Self::Machine { kind, .. } => matches!(kind, MachineErrorKind::Corruption),
             Self::Replica(error) => has_lost_data(error),
             _ => false,
         }
@@ -231,8 +231,8 @@ impl NodeError {
                 | ReplicaError::Unsaved { .. }
                 | ReplicaError::Differs { .. },
             ) => true,
-            Self::Fatal(ReplicaError::MachineState { reason, .. }) => {
-                matches!(MachineErrorKind::of(reason.as_str()), MachineErrorKind::Corruption)
+            Self::Fatal(ReplicaError::MachineState { kind, .. }) => {
+                matches!(kind, MachineErrorKind::Corruption)
             }
             Self::Fatal(ReplicaError::Store { damaged, .. }) => *damaged,
             Self::Fatal(ReplicaError::Start(error)) => has_lost_data(error),

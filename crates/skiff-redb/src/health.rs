@@ -2,11 +2,12 @@
 
 use std::{
     fmt::Display,
+    io,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use skiff::MachineError;
+use skiff::{MachineError, MachineErrorKind, SpaceWait};
 
 type Report = Box<dyn FnOnce(MachineError) + Send>;
 
@@ -19,6 +20,8 @@ pub(crate) struct Health {
 struct State {
     corruption: Option<MachineError>,
     report: Option<Report>,
+    /// A change of the file has failed for a lack of space. redb then refuses every operation.
+    is_disk_full: bool,
 }
 
 impl Health {
@@ -63,6 +66,18 @@ impl Health {
         self.state().corruption.clone().map_or(Ok(()), Err)
     }
 
+    /// Records the cause of a failed change, because redb's later errors do not carry it.
+    pub(crate) fn write_failed(&self, error: &io::Error) {
+        self.state().is_disk_full |= SpaceWait::is_full(error);
+    }
+
+    /// The error for an operation that has failed without corruption.
+    pub(crate) fn failure(&self, reason: impl Display) -> MachineError {
+        let is_disk_full = self.state().is_disk_full;
+        let kind = if is_disk_full { MachineErrorKind::DiskFull } else { MachineErrorKind::Other };
+        MachineError::new(reason).with_kind(kind)
+    }
+
     /// Runs an operation unless the file is corrupt. Corruption takes precedence over its result.
     pub(crate) fn guard<T, E: Display>(
         &self,
@@ -72,6 +87,6 @@ impl Health {
         let result = operation();
         // The backend may have found corruption during the operation, on this thread or another.
         self.check()?;
-        result.map_err(MachineError::new)
+        result.map_err(|error| self.failure(error))
     }
 }

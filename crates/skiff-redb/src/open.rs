@@ -64,7 +64,13 @@ fn classify<T>(
         Err(Error::UpgradeRequired(format)) => {
             Err(health.corrupt(format_args!("the header names the obsolete format {format}")))
         }
-        Err(error) => Err(MachineError::new(format_args!("{}: {error}", path.display()))),
+        Err(error) => {
+            // The file is created before the backend exists.
+            if let Error::Io(error) = &error {
+                health.write_failed(error);
+            }
+            Err(health.failure(format_args!("{}: {error}", path.display())))
+        }
     }
 }
 

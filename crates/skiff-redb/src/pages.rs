@@ -180,11 +180,13 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        waiting_for_space(|| self.0.write(offset, data))
+        let result = waiting_for_space(|| self.0.write(offset, data));
+        result.inspect_err(|error| self.0.health.write_failed(error))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        waiting_for_space(|| self.0.set_len(length))
+        let result = waiting_for_space(|| self.0.set_len(length));
+        result.inspect_err(|error| self.0.health.write_failed(error))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -192,7 +194,7 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.syncer.sync(&self.0.file)
+        self.0.syncer.sync(&self.0.file).inspect_err(|error| self.0.health.write_failed(error))
     }
 
     fn close(&self) -> io::Result<()> {

@@ -112,11 +112,9 @@ impl Cluster {
             Job::Write(write) => Input::Persisted { write: write.id },
             Job::SaveSnapshot { .. } => Input::SnapshotSaved { result: Ok(()) },
             Job::Identify(_) => Input::Identified { result: Ok(()) },
-            Job::Capture => {
-                Input::Captured { result: node.applier.capture().map_err(|e| e.reason) }
-            }
+            Job::Capture => Input::Captured { result: node.applier.capture() },
             Job::Restore { content, mark } => {
-                let result = node.applier.restore(&content, *mark).map_err(|e| e.reason);
+                let result = node.applier.restore(&content, *mark);
                 Input::Restored { result }
             }
             Job::Apply(apply) => {

@@ -31,7 +31,9 @@ pub(crate) use self::{
     environment::EnvironmentWriter, freshness::REFRESH, results::ResultComparison,
     retention::Retention, tally::Difference, timer::Timer,
 };
-use crate::{context::Context, error::ReplicaError, local::Local};
+use crate::{
+    context::Context, error::ReplicaError, local::Local, machine::ApplyError, types::MachineError,
+};
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -49,7 +51,7 @@ pub(crate) struct Member {
     schedule: DigestSchedule,
     freshness: Freshness,
     /// The state machine's reason for failing at an entry.
-    machine_error: Option<String>,
+    machine_error: Option<MachineError>,
 }
 
 /// The position of the state machine when a member starts.
@@ -149,8 +151,9 @@ impl Member {
         self.raft.step(local.now, core::Input::SnapshotRestored { position });
     }
 
-    pub(crate) fn machine_failed(&mut self, index: Index, reason: String, now: Instant) {
-        self.machine_error = Some(reason);
+    pub(crate) fn machine_failed(&mut self, failure: ApplyError, now: Instant) {
+        let ApplyError { index, cause } = failure;
+        self.machine_error = Some(cause);
         self.raft.step(now, core::Input::Fault(core::Fault::MachineFailed { index }));
     }
 
@@ -158,10 +161,11 @@ impl Member {
     pub(crate) fn fatal_error(&self, fatal: core::Fatal, cx: &mut Context) -> ReplicaError {
         match fatal {
             core::Fatal::StoreFailed => cx.log.fatal_error(),
-            core::Fatal::MachineFailed { index } => ReplicaError::Machine {
-                index,
-                reason: self.machine_error.clone().unwrap_or_default(),
-            },
+            core::Fatal::MachineFailed { index } => {
+                let cause = self.machine_error.clone();
+                let cause = cause.unwrap_or_else(|| MachineError::new("no reason was given"));
+                ReplicaError::Machine { index, reason: cause.reason, kind: cause.kind }
+            }
             fatal => ReplicaError::Core(fatal),
         }
     }

@@ -10,9 +10,9 @@ use crate::job::Job;
 use crate::{
     error::{EntryPosition, NotKept, NotMended, Refused},
     feed_task::FeedResult,
-    machine::Opened,
+    machine::{ApplyError, Opened},
     sessions::HoldChange,
-    types::LinkId,
+    types::{LinkId, MachineError},
 };
 
 /// An input to [`Replica::step`](crate::Replica::step): a timer, network activity, or the completion
@@ -137,12 +137,12 @@ pub enum Input {
     /// Completes a [`Job::Capture`].
     Captured {
         /// The serialized state.
-        result: Result<Bytes, String>,
+        result: Result<Bytes, MachineError>,
     },
     /// Completes a [`Job::Restore`] or [`Job::RestoreSnapshot`].
     Restored {
         /// `Ok` once the state machine has the new state.
-        result: Result<(), String>,
+        result: Result<(), MachineError>,
     },
     /// Completes a [`Job::Apply`], after the driver has delivered the responses to local callers.
     Applied {
@@ -161,7 +161,7 @@ pub enum Input {
         /// The last entry that the checkpoint covers.
         position: Position,
         /// `Ok` once the checkpoint is durable.
-        result: Result<(), String>,
+        result: Result<(), MachineError>,
     },
     /// The driver has left out a [`Job::Checkpoint`]. The replica requests another one later.
     CheckpointPostponed {
@@ -171,12 +171,7 @@ pub enum Input {
     /// Completes a [`Job::Feed`].
     FeedTaskDone(FeedResult),
     /// The state machine failed to apply an entry and will apply no more.
-    MachineFailed {
-        /// The entry's index.
-        index: Index,
-        /// The error message.
-        reason: String,
-    },
+    MachineFailed(ApplyError),
     /// Supplies the response to a [remote](crate::is_remote) request, for the replica to send.
     Responded {
         /// The request ID.

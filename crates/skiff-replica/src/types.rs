@@ -3,6 +3,7 @@
 use std::{
     any::Any,
     fmt::{self, Display},
+    io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -86,24 +87,32 @@ impl Malformed {
 /// A state machine failure. The node stops and reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
+#[non_exhaustive]
 pub struct MachineError {
     /// The error message.
     pub reason: String,
+    /// The class of the failure.
+    pub kind: MachineErrorKind,
 }
 
-/// The start of the reason of every corruption error.
-const CORRUPTION: &str = "corrupt data in ";
-
 impl MachineError {
-    /// An error with this reason.
+    /// An error with this reason, of the kind [`Other`](MachineErrorKind::Other).
     pub fn new(reason: impl ToString) -> Self {
-        Self { reason: reason.to_string() }
+        Self { reason: reason.to_string(), kind: MachineErrorKind::Other }
     }
 
     /// An error for stored data that fails verification, for
     /// [`on_corruption`](crate::Snapshots::on_corruption).
     pub fn corruption(file: impl Display, problem: impl Display, remedy: impl Display) -> Self {
-        Self { reason: format!("{CORRUPTION}{file}: {problem}; {remedy}") }
+        let reason = format!("corrupt data in {file}: {problem}; {remedy}");
+        Self { reason, kind: MachineErrorKind::Corruption }
+    }
+
+    /// Sets the kind, for an error that rewords another.
+    #[must_use]
+    pub const fn with_kind(mut self, kind: MachineErrorKind) -> Self {
+        self.kind = kind;
+        self
     }
 }
 
@@ -113,26 +122,28 @@ impl MachineError {
 pub enum MachineErrorKind {
     /// Stored data failed verification; see [`MachineError::corruption`].
     Corruption,
+    /// The state machine could not write its files, because their volume or quota is full.
+    DiskFull,
     /// Any other failure.
     Other,
 }
 
-impl MachineErrorKind {
-    /// The kind of the [`MachineError`] with this reason. That type, and the inputs and errors that
-    /// pass it on, are exhaustive and carry only the reason.
-    #[must_use]
-    pub const fn of(reason: &str) -> Self {
-        const PREFIX: &[u8] = CORRUPTION.as_bytes();
-        match reason.as_bytes().split_at_checked(PREFIX.len()) {
-            Some((PREFIX, _)) => Self::Corruption,
+impl From<&io::Error> for MachineErrorKind {
+    fn from(error: &io::Error) -> Self {
+        // A reader or a writer can pass on a state machine's error only inside an I/O error.
+        if let Some(inner) = error.get_ref().and_then(|it| it.downcast_ref::<MachineError>()) {
+            return inner.kind;
+        }
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::DiskFull,
             _ => Self::Other,
         }
     }
 }
 
-impl From<std::io::Error> for MachineError {
-    fn from(error: std::io::Error) -> Self {
-        Self::new(error)
+impl From<io::Error> for MachineError {
+    fn from(error: io::Error) -> Self {
+        Self::new(&error).with_kind(MachineErrorKind::from(&error))
     }
 }
 
@@ -159,4 +170,19 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("no message")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_follows_the_cause_and_not_the_text() {
+        let kind = |error: io::Error| MachineError::from(error).kind;
+        let corruption = MachineError::corruption("a.db", "a page is malformed", "restore it");
+        assert_eq!(kind(io::Error::other(corruption.clone())), MachineErrorKind::Corruption);
+        assert_eq!(kind(io::ErrorKind::StorageFull.into()), MachineErrorKind::DiskFull);
+        // A state machine may quote a user's text in its error.
+        assert_eq!(kind(io::Error::other(corruption.reason)), MachineErrorKind::Other);
+    }
 }

@@ -38,8 +38,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, Node, NodeError, NodeStanding, ReplicaError, ReplicaStartError, Role, Snapshots,
-    StartError, Status, Tls,
+    Builder, MachineErrorKind, Node, NodeError, NodeStanding, ReplicaError, ReplicaStartError,
+    Role, Snapshots, StartError, Status, Tls,
     storage::{LockHolder, StoreError},
 };
 use tokio::{
@@ -393,9 +393,9 @@ async fn wait_for_free_space(
 fn is_engine_full(failure: &Failure) -> bool {
     use ReplicaError::{Machine, MachineState};
     match (failure.error.downcast_ref(), failure.error.downcast_ref()) {
-        (Some(StartError::Machine { reason }), _)
-        | (_, Some(NodeError::Fatal(Machine { reason, .. } | MachineState { reason, .. }))) => {
-            engine::reports_full_disk(reason)
+        (Some(StartError::Machine { kind, .. }), _)
+        | (_, Some(NodeError::Fatal(Machine { kind, .. } | MachineState { kind, .. }))) => {
+            *kind == MachineErrorKind::DiskFull
         }
         _ => false,
     }
@@ -484,12 +484,17 @@ mod tests {
 
     #[test]
     fn only_an_engine_on_a_full_disk_is_retried() {
-        let full = || format!("I/O error: {}", platform::disk_full());
+        let reason = || "No space left on device".to_owned();
         let stopped = |error| is_engine_full(&Failure::node(NodeError::Fatal(error)));
-        assert!(is_engine_full(&Failure::start(StartError::Machine { reason: full() })));
-        assert!(stopped(ReplicaError::Machine { index: skiff::Index(1), reason: full() }));
-        assert!(stopped(ReplicaError::MachineState { action: "keep", reason: full() }));
-        assert!(!stopped(ReplicaError::MachineState { action: "keep", reason: "other".into() }));
-        assert!(!stopped(ReplicaError::Store { reason: full(), damaged: false }));
+        for kind in [MachineErrorKind::DiskFull, MachineErrorKind::Other] {
+            let is_full = kind == MachineErrorKind::DiskFull;
+            let start = Failure::start(StartError::Machine { reason: reason(), kind });
+            assert_eq!(is_engine_full(&start), is_full);
+            let apply = ReplicaError::Machine { index: skiff::Index(1), reason: reason(), kind };
+            assert_eq!(stopped(apply), is_full);
+            let checkpoint = ReplicaError::MachineState { action: "keep", reason: reason(), kind };
+            assert_eq!(stopped(checkpoint), is_full);
+        }
+        assert!(!stopped(ReplicaError::Store { reason: reason(), damaged: false }));
     }
 }

@@ -92,11 +92,6 @@ pub(crate) fn is_family_unsupported(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT))
 }
 
-/// The error of a write to a full disk.
-pub(crate) fn disk_full() -> io::Error {
-    Errno::NOSPC.into()
-}
-
 /// If this process runs as root and `dir` belongs to another user, gives root's files in it to that
 /// user, except for the `foreign` ones. The user can rename any file there, so each must also have
 /// been written `since` or have Skiff's magic number, as those of an interrupted command do.

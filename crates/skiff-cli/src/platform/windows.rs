@@ -3,9 +3,7 @@
 use std::{fs::File, io, os::windows::process::CommandExt, path::Path, process::Command};
 
 use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
-use windows_sys::Win32::{
-    Foundation::ERROR_DISK_FULL, System::Threading::CREATE_NEW_PROCESS_GROUP,
-};
+use windows_sys::Win32::System::Threading::CREATE_NEW_PROCESS_GROUP;
 
 /// Catches the console events that end a process. The future completes when one arrives.
 pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
@@ -73,11 +71,6 @@ pub(crate) fn is_write_denied(path: &Path) -> bool {
 pub(crate) fn is_family_unsupported(error: &io::Error) -> bool {
     const WSAEAFNOSUPPORT: i32 = 10_047;
     error.raw_os_error() == Some(WSAEAFNOSUPPORT)
-}
-
-/// The error of a write to a full disk.
-pub(crate) fn disk_full() -> io::Error {
-    io::Error::from_raw_os_error(ERROR_DISK_FULL.cast_signed())
 }
 
 /// New files inherit the access control list of their directory.

@@ -503,9 +503,7 @@ impl MachineLane {
             teardown.finish(last).await?;
             match ended {
                 // The task ended in time, but its last checkpoint failed.
-                Ok(Ok(Err(reason))) => {
-                    Err(ReplicaError::MachineState { action: "keep", reason }.into())
-                }
+                Ok(Ok(Err(error))) => Err(ReplicaError::machine_state("keep", error).into()),
                 Ok(_) => Ok(()),
                 Err(_) => {
                     warn!(

@@ -230,7 +230,7 @@ async fn a_timer_whose_command_panics_is_named_and_cleared_with_timers_off() {
     let a = node().start().await.unwrap();
     a.command(true).await.unwrap();
     soon("a stop", a.stopped()).await.unwrap_err();
-    let Err(NodeError::Fatal(ReplicaError::Machine { index, reason })) = a.stop().await else {
+    let Err(NodeError::Fatal(ReplicaError::Machine { index, reason, .. })) = a.stop().await else {
         panic!("the timer did not stop the node")
     };
     assert!(reason.contains("timers(false)"), "{reason}");

@@ -13,7 +13,9 @@
 use skiff_core::{self as core, Index, Instant, Position, Run};
 
 use super::Member;
-use crate::{error::ReplicaError, job::Job, local::Local, machine::Checkpoint};
+use crate::{
+    error::ReplicaError, job::Job, local::Local, machine::Checkpoint, types::MachineError,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
@@ -147,14 +149,14 @@ impl Member {
     pub(crate) fn checkpointed(
         &mut self,
         Position { index, .. }: Position,
-        result: Result<(), String>,
+        result: Result<(), MachineError>,
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
         self.checkpoints.in_progress.take_if(|started| *started == index);
         match result {
             // The earlier failure is the cause, and is already being reported.
             Err(_) if self.machine_error.is_some() => return Ok(()),
-            Err(reason) => return Err(ReplicaError::MachineState { action: "keep", reason }),
+            Err(error) => return Err(ReplicaError::machine_state("keep", error)),
             Ok(()) => self.checkpoints.newest = self.checkpoints.newest.max(index),
         }
         self.raft.step(local.now, core::Input::Marked { index });

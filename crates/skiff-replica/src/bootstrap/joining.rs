@@ -24,7 +24,7 @@ use crate::{
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
-    types::GENESIS,
+    types::{GENESIS, MachineError},
 };
 
 /// The write that starts the log. The core's writes are numbered from 1.
@@ -144,7 +144,7 @@ impl Joining {
     /// becomes the genesis. Any other node only reports that its state is replaced, if it differs.
     pub(crate) fn captured(
         &mut self,
-        result: Result<Bytes, String>,
+        result: Result<Bytes, MachineError>,
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
         let Step::Capture { is_creator } = self.step else { return Ok(()) };
@@ -152,7 +152,7 @@ impl Joining {
         let has_equal_import =
             local.settings.imported_state.is_some() && self.genesis.membership.contains(local.id());
         if is_creator {
-            let failed = |reason| ReplicaError::MachineState { action: "give", reason };
+            let failed = |error| ReplicaError::machine_state("give", error);
             self.genesis.content = result.map_err(failed)?;
         } else if !has_equal_import && result.is_ok_and(|own| own != self.genesis.content) {
             local.emit(Event::MachineReplaced { instance: InstanceId(self.genesis.instance) });
@@ -182,7 +182,7 @@ impl Joining {
         }
         self.newest =
             Some(*result.map_err(|NotKept { recoverable, reason }| match recoverable {
-                true => ReplicaError::MachineState { action: "give", reason },
+                true => ReplicaError::machine_state("give", MachineError::new(reason)),
                 false => store_failed(reason),
             })?);
         self.snapshot_saved(Ok(()), local)

@@ -4,6 +4,8 @@ use skiff_core::{self as core, Index, Position};
 use skiff_storage::{Gap, InstanceId};
 use thiserror::Error;
 
+use crate::types::{MachineError, MachineErrorKind};
+
 use super::storage::NotMended;
 
 /// Why a replica cannot start from its persistent state.
@@ -200,6 +202,8 @@ pub enum ReplicaError {
         index: Index,
         /// The state machine's error message.
         reason: String,
+        /// The class of that error.
+        kind: MachineErrorKind,
     },
     /// The state machine failed outside of applying an entry.
     #[error("the state machine cannot {} its state: {reason}", operation(action))]
@@ -208,6 +212,8 @@ pub enum ReplicaError {
         action: &'static str,
         /// The state machine's error message.
         reason: String,
+        /// The class of that error.
+        kind: MachineErrorKind,
     },
     /// The state machine diverged from a majority of the voters.
     #[doc(alias = "diverged")]
@@ -241,6 +247,13 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
+    /// Creates a [`MachineState`](Self::MachineState). Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn machine_state(action: &'static str, error: MachineError) -> Self {
+        Self::MachineState { action, reason: error.reason, kind: error.kind }
+    }
+
     /// Creates an [`Unsaved`](Self::Unsaved). Internal to Skiff; not a stable API.
     #[doc(hidden)]
     #[must_use]

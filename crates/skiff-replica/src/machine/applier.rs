@@ -58,12 +58,19 @@ pub struct Applier<M> {
 
 /// The state machine failed to apply an entry. It may be partly updated and must not be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("the state machine failed at index {index}: {reason}")]
+#[error("the state machine failed at index {index}: {cause}")]
 pub struct ApplyError {
     /// The entry's index.
     pub index: Index,
-    /// The error message.
-    pub reason: String,
+    /// The state machine's error.
+    pub cause: MachineError,
+}
+
+impl ApplyError {
+    /// A failure that Skiff has found itself.
+    pub fn new(index: Index, reason: impl ToString) -> Self {
+        Self { index, cause: MachineError::new(reason) }
+    }
 }
 
 impl<M: Snapshots> Applier<M> {
@@ -86,8 +93,7 @@ impl<M: Snapshots> Applier<M> {
         };
         if let Err(error) = applier.resume(&opened) {
             let index = applier.applied;
-            let reason = error.reason;
-            applier.failed = Some(ApplyError { index, reason });
+            applier.failed = Some(ApplyError { index, cause: error });
         }
         applier
     }
@@ -148,8 +154,7 @@ impl<M: Snapshots> Applier<M> {
         self.checkpointed = (result.is_ok() && !CHECKPOINT_IGNORED.get()).then_some(self.applied);
         if let Err(error) = &result {
             let index = self.applied;
-            let reason = error.reason.clone();
-            self.failed = Some(ApplyError { index, reason });
+            self.failed = Some(ApplyError { index, cause: error.clone() });
         }
         result
     }
@@ -189,11 +194,14 @@ impl<M: Snapshots> Applier<M> {
 
     /// Marks the state as wrong, which blocks all further reads and updates.
     pub fn close(&mut self, index: Index, reason: String) {
-        self.failed = Some(ApplyError { index, reason });
+        self.failed = Some(ApplyError::new(index, reason));
     }
 
     fn ensure_usable(&self) -> Result<(), MachineError> {
-        self.failed.as_ref().map_or(Ok(()), |failed| Err(MachineError::new(failed)))
+        match &self.failed {
+            Some(failed) => Err(MachineError::new(failed).with_kind(failed.cause.kind)),
+            None => Ok(()),
+        }
     }
 
     /// Fails unless both the state machine and the sessions are exactly at `index`.
@@ -204,7 +212,7 @@ impl<M: Snapshots> Applier<M> {
             return Ok(());
         }
         let reason = format!("the state machine is at index {applied}, expected {index}");
-        Err(MachineError { reason })
+        Err(MachineError::new(reason))
     }
 
     /// The state machine. Check [`failed`](Self::failed) before reading from it.
@@ -370,9 +378,9 @@ impl<M: Snapshots> Applier<M> {
         let Progress { last, current, pending, answers, failed, rejected, .. } = progress;
         // The batch's own error comes first, because the state machine may have ignored it.
         if let Some(failure) = failed {
-            return Err(ApplyError { index: failure.index, reason: failure.error.reason });
+            return Err(ApplyError { index: failure.index, cause: failure.error });
         }
-        done.map_err(|error| ApplyError { index: current, reason: error.reason })?;
+        done.map_err(|error| ApplyError { index: current, cause: error })?;
         // The batch may have ended early.
         let entries = &entries[..entries.partition_point(|entry| entry.index <= last.index)];
         let waiting = &waiting[..waiting.partition_point(|(index, _)| *index <= last.index)];
@@ -380,7 +388,7 @@ impl<M: Snapshots> Applier<M> {
         // session entry that was taken; other kinds of entry need not be.
         if current < last_command(entries) {
             let reason = "the state machine left commands of a batch unapplied".to_owned();
-            return Err(ApplyError { index: current.next(), reason });
+            return Err(ApplyError::new(current.next(), reason));
         }
         // Every waiting request needs exactly one reply. Session entries have theirs in `answers`.
         // A `pending` session command lacks its response, which must be cached for retries even if
@@ -388,7 +396,7 @@ impl<M: Snapshots> Applier<M> {
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
         if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
-            return Err(ApplyError { index: current, reason });
+            return Err(ApplyError::new(current, reason));
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.emitted.extend(emitted);
@@ -411,12 +419,12 @@ impl<M: Snapshots> Applier<M> {
             let index = entry.index;
             self.emitted.extend(self.replay.take_items(index).map(|items| (index, items)));
             let is_executed = self.replay.update(&mut self.sessions, entry);
-            if !is_executed.map_err(|error| ApplyError { index, reason: error.reason })? {
+            if !is_executed.map_err(|error| ApplyError { index, cause: error })? {
                 self.unexecuted.push(index);
             } else if let Some(command) = command_of(entry) {
                 let at = At::new(self.instance, entry.position(), entry.time);
                 let replayed = catch(|| self.machine.command_replayed(&command, at));
-                replayed.map_err(|error| ApplyError { index, reason: error.reason })?;
+                replayed.map_err(|error| ApplyError { index, cause: error })?;
             }
         }
         let last = stored.last().map_or(self.sessions_at, |entry| entry.index);
@@ -430,11 +438,11 @@ impl<M: Snapshots> Applier<M> {
         for entry in entries {
             if entry.index != expected {
                 let reason = format!("expected entry {expected}, received {}", entry.index);
-                return Err(ApplyError { index: expected, reason });
+                return Err(ApplyError::new(expected, reason));
             }
             if let Payload::Unknown { kind, .. } = entry.payload {
                 let reason = format!("unknown entry kind {kind}: upgrade this node");
-                return Err(ApplyError { index: expected, reason });
+                return Err(ApplyError::new(expected, reason));
             }
             expected = expected.next();
         }
@@ -544,7 +552,7 @@ impl<M: Snapshots> Applier<M> {
             }
             Err(error) => {
                 // The state machine may be partly restored.
-                self.failed = Some(ApplyError { index: applied, reason: error.reason.clone() });
+                self.failed = Some(ApplyError { index: applied, cause: error.clone() });
             }
         }
         result
@@ -575,8 +583,10 @@ impl<M: Snapshots> Applier<M> {
             let encoded = answer.encode_as_response(M::VERIFY_RESPONSES);
             encoded.map_err(|error| MachineError::new(format!("cannot encode its answer: {error}")))
         };
-        let refused =
-            |MachineError { reason }| Refused::Undecodable { reason, outcome: Outcome::NotApplied };
+        let refused = |MachineError { reason, .. }| Refused::Undecodable {
+            reason,
+            outcome: Outcome::NotApplied,
+        };
         catch(|| {
             self.ensure_usable()?;
             let query = M::Query::decode_checked(query)

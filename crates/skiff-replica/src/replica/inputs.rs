@@ -134,10 +134,8 @@ impl Replica {
             }
             // The state machine has found its own files corrupt. That is not the fault of an entry,
             // so the error must not name one, as it would in `complete`.
-            Input::MachineFailed { reason, .. }
-                if MachineErrorKind::of(&reason) == MachineErrorKind::Corruption =>
-            {
-                return Err(ReplicaError::MachineState { action: "read", reason });
+            Input::MachineFailed(failure) if failure.cause.kind == MachineErrorKind::Corruption => {
+                return Err(ReplicaError::machine_state("read", failure.cause));
             }
             input => self.complete(input)?,
         }
@@ -202,11 +200,11 @@ impl Replica {
                     self.broadcast_profile();
                 }
             }
-            (phase, Input::MachineFailed { index, reason }) => {
+            (phase, Input::MachineFailed(failure)) => {
                 // From now on, a committed command is not certain to be applied.
                 cx.requests.machine_failed();
                 if let Some(member) = phase.member() {
-                    member.machine_failed(index, reason, now);
+                    member.machine_failed(failure, now);
                 }
             }
             (Phase::Member(member), Input::Checkpointed { position, result }) => {

@@ -137,7 +137,7 @@ impl Replica {
                 }
             }
             Input::Restored { result } if joining.is_restoring() => {
-                result.map_err(|reason| ReplicaError::MachineState { action: "take", reason })?;
+                result.map_err(|error| ReplicaError::machine_state("take", error))?;
                 // `New` is only a placeholder, to move the state out of the phase.
                 if let Phase::Joining(joining) = self.transition(Phase::New) {
                     self.start_member(joining.finish(&self.cx.local)?);

@@ -5,7 +5,10 @@ use skiff_core::{self as core, Instant, Position};
 use skiff_storage::{SnapshotInfo, SnapshotMeta};
 
 use super::Snapshots;
-use crate::{apply::Member, context::Context, error::ReplicaError, job::Job, local::Local};
+use crate::{
+    apply::Member, context::Context, error::ReplicaError, job::Job, local::Local,
+    types::MachineError,
+};
 
 impl Snapshots {
     /// Whether a member needs the snapshot that ends at `position`.
@@ -39,16 +42,16 @@ impl Snapshots {
 
     pub(crate) fn restored(
         &mut self,
-        result: Result<(), String>,
+        result: Result<(), MachineError>,
         member: &mut Member,
         cx: &mut Context,
     ) -> Result<(), ReplicaError> {
         let Some(position) = self.restoring.pop_front() else { return Ok(()) };
-        if let Err(reason) = result {
+        if let Err(error) = result {
             // A newer snapshot can displace the file before a slow state machine opens it.
             let is_obsolete =
                 !self.restoring.is_empty() || member.raft.base().index > position.index;
-            let error = ReplicaError::MachineState { action: "take", reason };
+            let error = ReplicaError::machine_state("take", error);
             return if is_obsolete { Ok(()) } else { Err(error) };
         }
         self.schedule.restored();

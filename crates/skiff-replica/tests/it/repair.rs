@@ -617,7 +617,8 @@ fn slow_state_machine_restores_the_newest_snapshot() {
             |job: &Job| matches!(job, Job::RestoreSnapshot { position: at, .. } if *at == position);
         assert!(jobs(&mut replica).iter().any(given), "{position}");
     }
-    replica.step(now, Input::Restored { result: Err("it is gone".to_owned()) });
+    replica
+        .step(now, Input::Restored { result: Err(skiff_replica::MachineError::new("it is gone")) });
     replica.step(now, Input::Restored { result: Ok(()) });
     assert_eq!(replica.status().core.map(|core| core.applied), Some(Index(30)));
 }

@@ -46,8 +46,8 @@ fn assert_corrupt(dir: TempDir) {
     let before = fs::read(file(dir.path(), "")).unwrap();
     let mut replica = <Replica>::open(dir);
     assert_eq!(replica.machine().opened_at(), Opened::Empty);
-    let error = replica.machine().view().unwrap_err().reason;
-    assert_eq!(MachineErrorKind::of(&error), MachineErrorKind::Corruption, "{error}");
+    let error = replica.machine().view().unwrap_err();
+    assert_eq!(error.kind, MachineErrorKind::Corruption, "{error}");
     assert!(replica.machine().snapshot().is_err());
 
     replica.restore(&<Replica>::open(stopped(&Log::of(&[BALANCE]))).snapshot().unwrap());

@@ -275,7 +275,9 @@ impl Node {
     pub(super) fn work_machine(&mut self, source: &mut Source<'_>) {
         let Some(job) = self.machine.pop_front() else { return };
         let input = match job {
-            Job::Capture if source.byte() >= 250 => Input::Captured { result: Err("no".into()) },
+            Job::Capture if source.byte() >= 250 => {
+                Input::Captured { result: Err(skiff_replica::MachineError::new("no")) }
+            }
             Job::Describe { token } => {
                 let result = Ok(format!("{:?}", self.replica.status()).into());
                 Input::Responded { token, result }
@@ -306,8 +308,7 @@ impl Node {
         let index = match self.applier.apply(apply, &mut responses) {
             Ok(index) => index,
             Err(error) => {
-                return self
-                    .step(Input::MachineFailed { index: error.index, reason: error.reason });
+                return self.step(Input::MachineFailed(error));
             }
         };
         for (token, response) in responses {

@@ -85,7 +85,7 @@ impl Problem {
     }
 
     fn of_machine(error: MachineError, effect: Effect) -> Self {
-        let is_corruption = MachineErrorKind::of(&error.reason) == MachineErrorKind::Corruption;
+        let is_corruption = error.kind == MachineErrorKind::Corruption;
         Self { reason: error.reason, is_corruption, effect }
     }
 

@@ -45,31 +45,3 @@ pub(crate) fn redb(dir: &Path, cache: usize) -> Builder<RedbKv> {
         .state_machine_with(move || RedbKv::open_with_cache(file, cache))
         .answer_queries()
 }
-
-/// Whether the reason of a `MachineError` reports a full disk.
-///
-/// That type is released and holds only text. The engines pass on the I/O error with `Display`, so
-/// this formats the same error and searches for it. An engine may reword the text around it.
-pub(super) fn reports_full_disk(reason: &str) -> bool {
-    reason.contains(&platform::disk_full().to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io;
-
-    use skiff::MachineError;
-
-    use super::*;
-
-    /// `tests/kernel/full_disk.rs` covers the errors of redb itself, which need a real full disk.
-    #[test]
-    fn a_full_disk_is_recognised_after_conversion_to_a_machine_error() {
-        let converted = MachineError::from(platform::disk_full());
-        assert!(reports_full_disk(&converted.reason), "{converted}");
-        let wrapped = MachineError::new(format_args!("any words: {converted}; and more"));
-        assert!(reports_full_disk(&wrapped.reason), "{wrapped}");
-        let other = MachineError::from(io::Error::from(io::ErrorKind::PermissionDenied));
-        assert!(!reports_full_disk(&other.reason), "{other}");
-    }
-}

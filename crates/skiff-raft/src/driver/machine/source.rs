@@ -56,13 +56,15 @@ impl MachineSource {
         self,
         locks: L,
     ) -> Result<(SharedMachine, Opened, L), StartError> {
-        let failed = |reason: String| StartError::Machine { reason };
+        let failed =
+            |error: MachineError| StartError::Machine { reason: error.reason, kind: error.kind };
         let open = self.open;
         let job = move || (open(), locks);
         let done = if self.may_block { spawn_blocking(job).await } else { Ok(job()) };
-        let (result, locks) =
-            done.map_err(|error| failed(format!("the open function panicked: {error}")))?;
-        let (machine, opened) = result.map_err(|error| failed(error.reason))?;
+        let (result, locks) = done.map_err(|error| {
+            failed(MachineError::new(format!("the open function panicked: {error}")))
+        })?;
+        let (machine, opened) = result.map_err(failed)?;
         Ok((machine, opened, locks))
     }
 }
@@ -147,7 +149,7 @@ impl DeferredOpen {
     pub(crate) async fn open(
         self,
         spawn_task: impl FnOnce(SharedMachine) -> MachineHandle,
-    ) -> Result<(), String> {
+    ) -> Result<(), MachineError> {
         let Ok(remarks) = self.quarantined.await else { return Ok(()) };
         match self.source.open().await {
             Ok((machine, opened)) => {

@@ -33,8 +33,8 @@ use std::{
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram};
 use skiff_replica::{
-    Checkpoint, FeedHold, Index, Input, MachineError, Outcome, Position, Refused, ResultsKey,
-    StartedQuery, Token,
+    ApplyError, Checkpoint, FeedHold, Index, Input, MachineError, Outcome, Position, Refused,
+    ResultsKey, StartedQuery, Token,
     core::NodeId,
     storage::{FeedStore, LogReader, SnapshotMeta, SnapshotStore},
 };
@@ -73,7 +73,7 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 const LARGE_BATCH: usize = 256 << 10;
 
 /// The state machine's task. Its result is that of the last checkpoint.
-pub(crate) type MachineHandle = JoinHandle<Result<(), String>>;
+pub(crate) type MachineHandle = JoinHandle<Result<(), MachineError>>;
 
 /// A job for the state machine. Jobs run in order.
 pub(crate) enum Work {
@@ -177,8 +177,9 @@ impl MachineTask {
         let workers = self.workers.clone();
         let fail = async move |reason: String| {
             let index = machine.read().await.applied();
-            mailbox.input(Input::MachineFailed { index, reason: reason.clone() });
-            Err(reason)
+            let cause = MachineError::new(reason);
+            mailbox.input(Input::MachineFailed(ApplyError { index, cause: cause.clone() }));
+            Err(cause)
         };
         let Some(OwnThread { runtime, subscriber, pool, running }) = thread else {
             // Only the supervisor counts as a worker. That is enough, because it awaits the task.
@@ -227,7 +228,7 @@ impl MachineTask {
     /// Runs the jobs in order, until the queue is closed and empty, or the node has abandoned them.
     /// Returns the result of the last checkpoint, because a driver that is shutting down no longer
     /// reads its mailbox.
-    async fn run(mut self, mut work: Queue) -> Result<(), String> {
+    async fn run(mut self, mut work: Queue) -> Result<(), MachineError> {
         // This installs a callback. An engine that already knows of corruption may call it at once.
         self.stop_on_corruption().await;
         let machine = Arc::clone(&self.machine);
@@ -341,8 +342,8 @@ impl MachineTask {
         let mut machine = self.machine.write().await;
         let index = machine.applied();
         let mailbox = self.mailbox.clone();
-        machine.on_corruption(Box::new(move |MachineError { reason }| {
-            mailbox.input(Input::MachineFailed { index, reason });
+        machine.on_corruption(Box::new(move |cause| {
+            mailbox.input(Input::MachineFailed(ApplyError { index, cause }));
         }));
     }
 

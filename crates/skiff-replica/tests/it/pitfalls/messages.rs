@@ -68,8 +68,15 @@ fn stops() -> Vec<ReplicaError> {
             reason: "cannot sync data/a/log-1: Input/output error".into(),
             damaged: false,
         },
-        ReplicaError::Machine { index: Index(7), reason: "panicked: three is too much".into() },
-        ReplicaError::MachineState { action: "take", reason: "it is no state of mine".into() },
+        ReplicaError::Machine {
+            index: Index(7),
+            reason: "panicked: three is too much".into(),
+            kind: skiff_replica::MachineErrorKind::Other,
+        },
+        ReplicaError::machine_state(
+            "take",
+            skiff_replica::MachineError::new("it is no state of mine"),
+        ),
         ReplicaError::SecondInstance {
             name: "a".into(),
             ours: instance(1),

@@ -56,15 +56,15 @@ pub(super) fn execute<M: Snapshots + Queries>(
             let result = text(read_piece(snapshots, position, offset, bytes_max));
             Input::PieceRead { transfer, offset, result }
         }
-        Job::Capture => Input::Captured { result: text(applier.capture()) },
+        Job::Capture => Input::Captured { result: applier.capture() },
         Job::Restore { content, mark } => {
-            Input::Restored { result: text(applier.restore(&content, *mark)) }
+            Input::Restored { result: applier.restore(&content, *mark) }
         }
         Job::RestoreSnapshot { position, node } => {
-            Input::Restored { result: text(restore_snapshot(applier, snapshots, position, node)) }
+            Input::Restored { result: restore_snapshot(applier, snapshots, position, node) }
         }
         Job::Checkpoint { mark } => {
-            Input::Checkpointed { position: mark.position, result: text(applier.checkpoint(*mark)) }
+            Input::Checkpointed { position: mark.position, result: applier.checkpoint(*mark) }
         }
         // The store has space for a stream too.
         Job::TakeSnapshot { meta, .. } => {

@@ -427,7 +427,7 @@ impl Running {
         let index = match self.applier.apply(apply, &mut responses) {
             Ok(index) => index,
             Err(error) => {
-                let input = Input::MachineFailed { index: error.index, reason: error.reason };
+                let input = Input::MachineFailed(error);
                 return vec![(after, Done::Input(input))];
             }
         };

@@ -154,10 +154,10 @@ impl Machine {
                 let index = self.apply(cx, host, apply)?;
                 return self.report_batch(cx, host, index);
             }
-            Job::Capture => Input::Captured { result: self.applier.capture().map_err(text) },
+            Job::Capture => Input::Captured { result: self.applier.capture() },
             Job::Restore { content, mark } => {
                 cx.checkers.restored(self.node, mark.position.index);
-                Input::Restored { result: self.applier.restore(&content, *mark).map_err(text) }
+                Input::Restored { result: self.applier.restore(&content, *mark) }
             }
             Job::RestoreSnapshot { position, node } => self.restore(cx, host, position, node)?,
             Job::TakeSnapshot { meta, is_stream } => {
@@ -375,7 +375,7 @@ impl Machine {
             let newest = host.store.positions().unwrap_or_default().pop();
             let is_old = newest.is_some_and(|newest| newest.index > at.index);
             cx.require("snapshots", is_old || host.disk.is_faulty(), || error.to_string())?;
-            return Ok(Input::Restored { result: Err(error.to_string()) });
+            return Ok(Input::Restored { result: Err(error) });
         }
         let state = cx.check("snapshots", self.snapshot(at.index))?;
         if at.index.0 > 1 {

@@ -146,12 +146,12 @@ impl MachineTask {
                 }
             }
         }
-        if let Err(ApplyError { index, reason }) = result {
+        if let Err(failure) = result {
             for waiter in waiting.callers {
                 let error = Refused::Stopped { outcome: Outcome::Unknown, position: None };
                 self.wakeups.push(waiter.caller.refuse(error));
             }
-            self.results.push(Message::Input(Input::MachineFailed { index, reason }));
+            self.results.push(Message::Input(Input::MachineFailed(failure)));
         }
         // Saving waits for the disk, so it comes after the responses.
         if is_save_due {
@@ -188,9 +188,9 @@ impl MachineTask {
             && let Some(entry) = apply.entries.iter().find(|entry| entry.index == error.index)
             && *due <= entry.time
             && matches!(&entry.payload, Payload::Command(failed) if failed == command)
-            && MachineErrorKind::of(&error.reason) != MachineErrorKind::Corruption
+            && error.cause.kind != MachineErrorKind::Corruption
         {
-            error.reason.push_str(
+            error.cause.reason.push_str(
                 " (the entry came from the state machine's timer, which fires again after a skip \
                  unless the node is started with `Builder::timers(false)` or --no-timers)",
             );

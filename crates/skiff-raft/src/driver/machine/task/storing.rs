@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use skiff_replica::{
-    Checkpoint, Input, MachineError, NotKept, Notice, Position,
+    Checkpoint, Input, MachineError, NotKept, Position,
     core::NodeId,
     storage::{LogReader, SnapshotMeta},
 };
@@ -24,7 +24,6 @@ impl MachineTask {
     pub(super) async fn capture(&self, log: &Arc<dyn LogReader>) {
         let guard = |view| guarded(view, log, &self.mailbox, false);
         let result = self.machine.read().await.capture_prefix(&guard);
-        let result = result.map_err(|error| error.to_string());
         self.mailbox.input(Input::Captured { result });
     }
 
@@ -33,7 +32,6 @@ impl MachineTask {
         let result = self.interrupt.during(|| machine.restore(content, mark));
         self.state_replaced(&*machine);
         drop(machine);
-        let result = result.map_err(|error| error.to_string());
         self.mailbox.input(Input::Restored { result });
     }
 
@@ -60,9 +58,11 @@ impl MachineTask {
         let result = match restored.await {
             Ok((result, machine)) => {
                 self.state_replaced(&*machine);
-                result.map_err(|error| error.to_string())
+                result
             }
-            Err(error) => Err(format!("restoring the snapshot panicked: {error}")),
+            Err(error) => {
+                Err(MachineError::new(format!("restoring the snapshot panicked: {error}")))
+            }
         };
         self.mailbox.input(Input::Restored { result });
     }
@@ -78,14 +78,14 @@ impl MachineTask {
         mark: Checkpoint,
         is_final: bool,
         ignores_holds: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), MachineError> {
         let position = mark.position;
         let Some(save_history) = self.history_saver() else { return Ok(()) };
         save_history();
         if is_final && self.applied.history.has_save_failed() {
             // A restart recovers the history from the batch records, which a checkpoint deletes.
             let reason = "the feed history cannot be saved; free disk space before the next start";
-            return if self.emits { Ok(()) } else { Err(reason.to_owned()) };
+            return if self.emits { Ok(()) } else { Err(MachineError::new(reason)) };
         }
         // For the same reason, any other checkpoint would cost a held feed its history at the next
         // restart. The task's own list may have a hold that the replica does not know yet.
@@ -99,7 +99,6 @@ impl MachineTask {
         let mut machine = self.machine.write().await;
         let result = self.interrupt.during(|| machine.checkpoint(mark));
         drop(machine);
-        let result = result.map_err(|error| error.to_string());
         if let Err(reason) = &result {
             // Log it here: during shutdown the replica no longer receives the result.
             tracing::error!(target: "skiff::machine_task", %reason, %position,
