@@ -9,10 +9,8 @@
 
 use std::path::{Path, PathBuf};
 
-use skiff::{
-    Standing,
-    disk::journal::{Inspection, Journal},
-};
+use skiff::{disk::journal::Inspection, storage::Standing};
+use skiff_wal::journal::Journal;
 use tempfile::TempDir;
 
 use crate::{error::Failure, output, platform};

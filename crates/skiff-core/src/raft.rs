@@ -123,16 +123,12 @@ impl Raft {
         self.local.commit_interval = nanos;
     }
 
-    /// Lets a busy leader's entries replace its heartbeats and commit notices. Internal; not a
-    /// stable API.
-    #[doc(hidden)]
+    /// Lets a busy leader's entries replace its heartbeats and commit notices.
     pub const fn set_piggybacking(&mut self, is_enabled: bool) {
         self.local.piggybacks = is_enabled;
     }
 
     /// The highest commit index that this node has heard of, even if it lacks those entries.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
     #[must_use]
     pub fn leader_commit(&self) -> Index {
         let committed = self.local.log.committed;
@@ -141,8 +137,7 @@ impl Raft {
     }
 
     /// Tells a leader that a client of `node` waits for the last entry, so that the entry's commit
-    /// notice must not wait for further entries. Internal; not a stable API.
-    #[doc(hidden)]
+    /// notice must not wait for further entries.
     pub fn last_entry_awaited_by(&mut self, node: NodeId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peers.get_mut(&node)
@@ -152,8 +147,7 @@ impl Raft {
     }
 
     /// Whether the Append to `node` with this sequence number checks for lost entries. If the driver
-    /// lets it overtake entries, the leader sends those again. Internal; not a stable API.
-    #[doc(hidden)]
+    /// lets it overtake entries, the leader sends those again.
     #[must_use]
     pub fn is_loss_check(&self, node: NodeId, seq: u64) -> bool {
         let Role::Leader(leader) = &self.role else { return false };

@@ -13,8 +13,7 @@ const PINNED_MAX: usize = 1 << 20;
 const UNMERGED_MAX: usize = 4096;
 const MERGED: usize = 16;
 
-/// Entries with consecutive indexes. Shared with `skiff-storage`; not a stable API.
-#[doc(hidden)]
+/// Entries with consecutive indexes.
 #[derive(Clone, Debug, Default)]
 pub struct RunQueue {
     /// None of these is empty.
@@ -33,6 +32,7 @@ impl RunQueue {
         }
     }
 
+    /// Appends entries that continue the queue.
     pub fn push_run(&mut self, run: Run) {
         if !run.is_empty() {
             self.seal_before(Index(u64::MAX));

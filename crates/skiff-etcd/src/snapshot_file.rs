@@ -8,7 +8,7 @@ use std::{
 };
 
 use ring::digest::{Context, SHA256};
-use skiff::{disk::backup::BackupReader, storage::StoreError};
+use skiff::{internal::BackupReader, storage::StoreError};
 
 pub(crate) const BLOCK: u64 = 512;
 

@@ -1,6 +1,6 @@
 //! Backs up a running cluster to a file, and restores a new cluster from such a file.
 
-mod publish;
+pub(crate) mod publish;
 mod restore;
 mod stream;
 
@@ -25,8 +25,6 @@ use skiff_wal::{
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
-#[doc(hidden)]
-pub use self::publish::can_sync_directory;
 pub use self::restore::{Restore, RestoreError, Restored, restore, restore_from};
 pub(crate) use self::{
     publish::publish,

@@ -11,7 +11,7 @@ mod groups;
 mod hedging;
 mod instances;
 mod link;
-mod moves;
+pub(crate) mod moves;
 mod newest;
 mod pool;
 mod retry;
@@ -25,7 +25,7 @@ use skiff_replica::{
 use skiff_tcp::{Address, TcpBuilder, TcpTransport};
 use tokio::time::Instant;
 
-pub use self::moves::{DrainedTargets, MoveError, MoveProgress};
+pub use self::moves::{MoveError, MoveProgress};
 use self::{
     cluster::Cluster,
     commands::Command,

@@ -19,8 +19,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Interrupt>> = const { RefCell::new(None) };
 }
 
-/// The conditions that end a call of the state machine. Internal; not a stable API.
-#[doc(hidden)]
+/// The conditions that end a call of the state machine.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {
     node: Arc<Shared>,

@@ -104,6 +104,8 @@ mod driver;
 mod error;
 mod feed;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod interrupt;
 mod node;
 mod options;
@@ -119,26 +121,16 @@ mod telemetry;
 mod threads;
 mod view_stream;
 
-#[doc(hidden)]
-pub use applying_thread::on_applying_thread;
 pub use bytes::Bytes;
-#[doc(hidden)]
-pub use client::DrainedTargets;
 pub use client::{Client, MoveError, MoveProgress};
 pub use condition::{Condition, Impact};
-#[doc(hidden)]
-pub use driver::network::HeldRequest;
 pub use error::{HostError, NodeError, ReadinessError, StartError};
 pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder, Supervisor};
-#[doc(hidden)]
-pub use interrupt::Interrupt;
 pub use node::{
     Builder, EndSignal, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch,
 };
 pub use options::{IdGenerator, Options, OptionsError};
-#[doc(hidden)]
-pub use problem::{CertificateRole, Problem, UnreadyCause};
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{
@@ -150,29 +142,34 @@ pub use skiff_replica::{
     SnapshotWriter, Snapshots, State, StateMachine, Stateless, TakenSnapshot, Term, TransferError,
     Waiting, forward,
 };
-#[doc(hidden)]
-pub use skiff_replica::{
-    Environment, Lineage, RESTART_REJECTIONS, Refused, StartError as ReplicaStartError, Step,
-    check_machine,
-};
-// These are parts of the log's and the store's formats, which `skiff-replica` documents.
-#[doc(hidden)]
-pub use skiff_replica::{HoldChange, SessionAsk, SessionEntry, Sessions, Standing};
-pub use skiff_replica::{core, storage, transport};
+pub use skiff_replica::{storage, transport};
 pub use skiff_tcp as tcp;
 #[cfg(feature = "tls")]
 pub use skiff_tcp::tls::{self, Tls};
 pub use skiff_tcp::{Address, AddressError};
-pub use skiff_wal as disk;
-#[doc(hidden)]
-pub use space_wait::SpaceWait;
 pub use status::{
     FeedHoldStatus, GroupStatus, HostStatus, LogWrite, MemberRole, MemberStatus, NodeStanding,
     PeerStatus, Role, SnapshotTransfer, Status,
 };
-#[doc(hidden)]
-pub use telemetry::DURATION_BUCKETS;
 pub use telemetry::{METRICS, Metric, MetricKind};
+
+/// Raft's data types, as they appear in the traits of [`storage`] and [`transport`].
+pub mod core {
+    pub use skiff_replica::core::{
+        Append, AppendOutcome, AppendReply, Entry, HardState, Index, LogTime, Malformed,
+        Membership, Message, Node, NodeId, Payload, Position, Round, Run, Term, Write, WriteId,
+    };
+}
+
+/// The storage in a directory, which [`Builder::data_dir`] uses.
+pub mod disk {
+    pub use skiff_wal::DiskPersistence;
+
+    /// The log that the groups of a [`Host`](crate::Host) share.
+    pub mod journal {
+        pub use skiff_wal::journal::{Inspection, StoredGroup};
+    }
+}
 
 /// Compiles the programs in the top-level README.
 #[cfg(doctest)]

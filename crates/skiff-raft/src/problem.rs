@@ -32,9 +32,9 @@ const BYTES_PER_MS: u64 = 20_000;
 /// A state machine is stuck after this long without progress, whatever its stall timeout.
 const STUCK_MS: u64 = 5_000;
 
-/// A problem of one node. Internal; not a stable API.
-#[doc(hidden)]
+/// A problem of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the comment of each variant describes its fields")]
 pub enum Problem<'a> {
     /// The node waits for these conditions, for example before it becomes a member.
     Waiting { reasons: &'a [String] },
@@ -82,8 +82,7 @@ pub enum Problem<'a> {
     TlsReloadFailed { reason: &'a str },
 }
 
-/// Why a node is unready. Internal; not a stable API.
-#[doc(hidden)]
+/// Why a node is unready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnreadyCause {
     /// A recovered or restored instance has replaced this node's.
@@ -96,8 +95,7 @@ pub enum UnreadyCause {
     FilesLost,
 }
 
-/// What a node uses a certificate for. Internal; not a stable API.
-#[doc(hidden)]
+/// What a node uses a certificate for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateRole {
     /// The node's own certificate.

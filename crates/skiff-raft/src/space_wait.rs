@@ -13,8 +13,7 @@ use crate::interrupt::Interrupt;
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The pauses between the attempts to write to a full disk. Internal; not a stable API.
-#[doc(hidden)]
+/// The pauses between the attempts to write to a full disk.
 #[derive(Debug, Default)]
 pub struct SpaceWait {
     /// Zero for the first, because the failed attempt's own space may have been in the way.

@@ -25,8 +25,7 @@ pub(crate) use self::{
 };
 use crate::{Condition, condition, status::Status};
 
-/// The bucket bounds of the duration histograms, in seconds. Internal; not a stable API.
-#[doc(hidden)]
+/// The bucket bounds of the duration histograms, in seconds.
 pub const DURATION_BUCKETS: &[f64] = &[
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
     1.0, 2.5, 5.0,

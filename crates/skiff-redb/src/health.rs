@@ -7,7 +7,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use skiff::{MachineError, MachineErrorKind, SpaceWait};
+use skiff::{MachineError, MachineErrorKind, internal::SpaceWait};
 
 type Report = Box<dyn FnOnce(MachineError) + Send>;
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use redb::{Database, Error, StorageBackend, backends::FileBackend};
-use skiff::{Checkpoint, MachineError, Opened, StateMachine, disk::portable};
+use skiff::{Checkpoint, MachineError, Opened, StateMachine, internal::portable};
 
 use crate::{
     DbResult, RedbKv,

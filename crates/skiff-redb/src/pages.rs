@@ -11,7 +11,7 @@ use std::{
 };
 
 use redb::{BackendError, StorageBackend, backends::FileBackend};
-use skiff::{MachineError, SpaceWait};
+use skiff::{MachineError, internal::SpaceWait};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{health::Health, platform::Syncer};

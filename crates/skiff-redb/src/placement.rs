@@ -7,7 +7,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use skiff::{MachineError, disk::portable::FileId};
+use skiff::{MachineError, internal::portable::FileId};
 
 pub(crate) struct Placement {
     /// Absolute, because the program may change its working directory.

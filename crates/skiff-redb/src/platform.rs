@@ -6,7 +6,7 @@ use std::{
 };
 
 use redb::{StorageBackend, backends::FileBackend};
-use skiff::disk::portable;
+use skiff::internal::portable;
 
 /// Options that create a file for its owner only. On Windows the file inherits the access control
 /// list of its directory.

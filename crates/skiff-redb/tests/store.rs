@@ -11,11 +11,12 @@ use proptest::prelude::*;
 use skiff::{
     Checkpoint, Encoded, Index, InstanceId, LogTime, Opened, Queries, Snapshots, StateMachine,
     Term,
-    core::{Apply, Entry, Membership, NodeId, Payload, Position, Token},
+    core::{Entry, Membership, NodeId, Payload, Position},
 };
 use skiff_kv::{Answer, Command, Kv, Query, Response};
 use skiff_redb::RedbKv;
 use skiff_replica::Applier;
+use skiff_replica::{Apply, Token};
 
 const INSTANCE: InstanceId = InstanceId(7);
 

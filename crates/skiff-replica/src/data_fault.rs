@@ -1,26 +1,35 @@
-//! How a driver and a replica exchange findings about corrupt data. These types are internal to
-//! Skiff, and not a stable API. `snapshot/rescue.rs` explains what the replica does with them.
+//! How a driver and a replica exchange findings about corrupt data.
+//! `snapshot/rescue.rs` explains what the replica does with them.
 
 use skiff_core::{Index, Position};
 use skiff_storage::SnapshotMeta;
 
 /// A finding about the node's stored data. A driver may report the same one repeatedly.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DataFault {
     /// This log entry cannot be read, and neither may earlier ones.
-    Log { through: Index },
+    Log {
+        /// The index of that entry.
+        through: Index,
+    },
     /// This snapshot is missing or corrupt.
-    Snapshot { position: Position, reason: String },
+    Snapshot {
+        /// The last entry that the snapshot covers.
+        position: Position,
+        /// The store's error message.
+        reason: String,
+    },
     /// A restart would not find the files that the state machine has open.
-    MachineDisplaced { reason: String },
+    MachineDisplaced {
+        /// The state machine's error message.
+        reason: String,
+    },
     /// The state machine's files are in place again.
     MachineInPlace,
 }
 
 /// What a restart would cost now.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RescueStatus<'a> {
@@ -31,7 +40,6 @@ pub struct RescueStatus<'a> {
 }
 
 /// What a stopped member leaves to its driver, which checks the stored data for the last time.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FinalState {

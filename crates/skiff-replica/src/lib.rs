@@ -39,13 +39,10 @@ mod testing;
 mod types;
 mod view;
 
-#[doc(hidden)]
 pub use apply::OtherHolds;
-#[doc(hidden)]
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::{Comparison, ComparisonSubject};
-#[doc(hidden)]
 pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
     ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
@@ -56,28 +53,24 @@ pub use feed_task::{CopiedChunk, FeedResult, FeedTask};
 pub use input::{CommandMode, Input, LocalCommand, LocalRequest};
 pub use job::Job;
 pub use level::{FEATURE_LEVEL, MIN_PEER_LEVEL};
-pub use lineage::Lineage;
-#[doc(hidden)]
-pub use lineage::{heir_of, inherit};
+pub use lineage::{Lineage, heir_of, inherit};
 pub use local::LEAVING_TIMEOUTS;
-#[doc(hidden)]
 pub use log_io::space_policy::{
     free_outside_log, is_below_snapshot_floor, min_free_after_snapshot,
 };
 pub use machine::{
     Answer, Applier, ApplyError, At, Batch, Checkpoint, CommitReader, DeferredAnswer,
-    DeferredDigest, Emitted, Emitter, Encoded, ErasedApplier, Incoming, MigrationOutcome, Opened,
-    Queries, Raw, SnapshotWriter, Snapshots, StartedQuery, StateMachine, Stateless, encode_command,
-    read_piece, restore_snapshot, write_snapshot,
+    DeferredDigest, Emitted, Emitter, Encoded, ErasedApplier, Incoming, MachineResults,
+    MigrationOutcome, Opened, Queries, Raw, ResultsKey, SnapshotWriter, Snapshots, StartedQuery,
+    StateMachine, Stateless, Step, encode_command, read_piece, restore_snapshot, write_snapshot,
 };
-#[doc(hidden)]
-pub use machine::{MachineResults, ResultsKey, Step};
 pub use notice::Notice;
 pub use policy::Admission;
 pub use replica::Replica;
-#[doc(hidden)]
-pub use sessions::{Environment, RESTART_REJECTIONS};
-pub use sessions::{FeedHold, HoldChange, Limits, SessionEntry, SessionId, Sessions};
+pub use sessions::{
+    Environment, FeedHold, HoldChange, Limits, RESTART_REJECTIONS, SessionEntry, SessionId,
+    Sessions,
+};
 pub use settings::{
     CommandCheck, CommandClass, MachineFormat, MarkSettings, Settings, SnapshotSettings,
 };
@@ -89,9 +82,8 @@ pub use skiff_transport as transport;
 pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
 pub use start::Start;
 pub use status::{
-    Conflict, HeldLog, PeerProgress, PeerStatus, State, Status, TrailsBy, TransferStatus, Waiting,
+    Conflict, HeldLog, PeerProgress, PeerStatus, RefusalCause, ShortTimeouts, State, Status,
+    TimeoutEvidence, TrailsBy, TransferStatus, Waiting,
 };
-#[doc(hidden)]
-pub use status::{RefusalCause, ShortTimeouts, TimeoutEvidence};
 pub use taken_snapshot::TakenSnapshot;
 pub use types::{Chunk, LinkId, MachineError, MachineErrorKind, Malformed, is_remote};

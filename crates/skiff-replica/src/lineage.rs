@@ -43,8 +43,7 @@ pub struct Lineage {
 
 impl Lineage {
     /// Data from another program has no instance, and counts as a backup of this one. Instances that
-    /// began with an import can so recognise each other. Internal; not a stable API.
-    #[doc(hidden)]
+    /// began with an import can so recognise each other.
     pub const IMPORT_SOURCE: InstanceId = InstanceId(0x3d9e_52b7_c418_6fa3_81f6_0b2c_e75d_94a0);
 
     /// Reads the properties of an instance.
@@ -112,16 +111,13 @@ impl Lineage {
         self.shares_log_with(other) && is_later
     }
 
-    /// Whether this instance began without another instance's data. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Whether this instance began without another instance's data.
     #[must_use]
     pub const fn is_initial(self) -> bool {
         self.generation == 0
     }
 
     /// Whether this instance began with data from another program, or was recovered from one that did.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_import(self) -> bool {
         !self.is_initial() && self.is_restored_from(Self::of(Self::IMPORT_SOURCE))
@@ -136,16 +132,13 @@ impl Lineage {
 
 /// The ID of a recovered node that keeps its state machine's files. Their checkpoint names the old
 /// node and instance, and cannot be changed without the state machine. So the new ID is derived from
-/// those, and no other node's files match it. Internal; not a stable API.
-#[doc(hidden)]
+/// those, and no other node's files match it.
 #[must_use]
 pub const fn heir_of(node: NodeId, old: InstanceId, new: InstanceId) -> NodeId {
     NodeId(node.0 ^ old.0 ^ new.0)
 }
 
 /// Gives a checkpoint to this node, if the node is [the heir](heir_of) of the checkpoint's owner.
-/// Internal; not a stable API.
-#[doc(hidden)]
 pub fn inherit(machine: &mut Opened, instance: InstanceId, node: NodeId) {
     if let Opened::At { mark, .. } = machine
         && Lineage::of(instance).continues(Lineage::of(mark.instance))

@@ -56,42 +56,37 @@ pub enum Notice {
     /// covers, and takes another snapshot as soon as the log exceeds the size of the last one.
     TrimLog,
 
-    /// Internal. Whether the disk that this replica shares with others has stopped completing
+    /// Whether the disk that this replica shares with others has stopped completing
     /// writes. While it has, the replica avoids leadership, even if it has no write of its own.
-    #[doc(hidden)]
     DiskHung(bool),
-    /// Internal. The wall clock at the time of the notice, in nanoseconds since the Unix epoch. Send
+    /// The wall clock at the time of the notice, in nanoseconds since the Unix epoch. Send
     /// it before the first input, and then at intervals.
-    #[doc(hidden)]
     WallClock(u64),
-    /// Internal. The size of the items that the entries up to `index` have emitted, since the last
+    /// The size of the items that the entries up to `index` have emitted, since the last
     /// such notice.
-    #[doc(hidden)]
-    Emitted { index: Index, bytes: u64 },
-    /// Internal. Stored data is corrupt or displaced. If the finding is new, the replica saves its
+    Emitted {
+        /// The last entry that was applied.
+        index: Index,
+        /// The size of the items.
+        bytes: u64,
+    },
+    /// Stored data is corrupt or displaced. If the finding is new, the replica saves its
     /// state in a full snapshot.
-    #[doc(hidden)]
     DataFault(DataFault),
-    /// Internal. The holds that share the volume. They count from the next check of its space on.
-    #[doc(hidden)]
+    /// The holds that share the volume. They count from the next check of its space on.
     OtherHolds(OtherHolds),
-    /// Internal. The state of the store's own reserve. Send it with each measurement, and when a group
+    /// The state of the store's own reserve. Send it with each measurement, and when a group
     /// wakes, because the other groups draw on the same reserve.
-    #[doc(hidden)]
     StoreReserve(StoreReserve),
-    /// Internal; not a stable API. While a leader task may be running, the nanoseconds for which a
+    /// While a leader task may be running, the nanoseconds for which a
     /// planned change of leader waits for the task to end.
-    #[doc(hidden)]
     LeaderTasks(Option<u64>),
-    /// Internal. The members of the cluster that this node was restored or recovered from. Send it
+    /// The members of the cluster that this node was restored or recovered from. Send it
     /// once, at the start.
-    #[doc(hidden)]
     FormerMembers(Box<Membership>),
-    /// Internal. The state machine's results, on the same occasions as the timer, and after every
+    /// The state machine's results, on the same occasions as the timer, and after every
     /// restore.
-    #[doc(hidden)]
     Results(Box<MachineResults>),
-    /// Internal. The number of groups on the host, which share the time for digests.
-    #[doc(hidden)]
+    /// The number of groups on the host, which share the time for digests.
     HostedGroups(u64),
 }

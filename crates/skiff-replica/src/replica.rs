@@ -366,8 +366,7 @@ impl Replica {
         report::status(self)
     }
 
-    /// The evidence that the election timeouts are too short. Internal; not a stable API.
-    #[doc(hidden)]
+    /// The evidence that the election timeouts are too short.
     #[must_use]
     pub fn short_timeouts(&self) -> Option<ShortTimeouts> {
         self.timing.report(&self.cx.local)
@@ -380,8 +379,7 @@ impl Replica {
     }
 
     /// Whether the node dials this address only to look for another instance, so that a failure to
-    /// connect is no problem. Internal; not a stable API.
-    #[doc(hidden)]
+    /// connect is no problem.
     #[must_use]
     pub fn only_probes(&self, address: &str) -> bool {
         self.cx.peers.only_probes(address)

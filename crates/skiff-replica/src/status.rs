@@ -172,8 +172,7 @@ impl From<StateName> for State {
     }
 }
 
-/// Why a node refuses writes. Internal; not a stable API.
-#[doc(hidden)]
+/// Why a node refuses writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalCause {
     /// The volume of this node, or of a voter that a quorum needs, has no space.
@@ -202,8 +201,7 @@ impl RefusalCause {
     }
 }
 
-/// The finding that the election timeouts are too short. Internal; not a stable API.
-#[doc(hidden)]
+/// The finding that the election timeouts are too short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShortTimeouts {
     /// What shows it.
@@ -214,14 +212,21 @@ pub struct ShortTimeouts {
     pub advised: u64,
 }
 
-/// Why the election timeouts are too short. Internal; not a stable API.
-#[doc(hidden)]
+/// Why the election timeouts are too short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutEvidence {
     /// The leader's round trip to a voter takes this long.
-    RoundTrip { nanos: u64 },
+    RoundTrip {
+        /// The round trip in nanoseconds.
+        nanos: u64,
+    },
     /// This many elections within so many nanoseconds have replaced a leader that was alive.
-    Elections { count: usize, within: u64 },
+    Elections {
+        /// The number of elections.
+        count: usize,
+        /// The period in nanoseconds.
+        within: u64,
+    },
 }
 
 /// The log that a node keeps for a feed hold.

@@ -23,7 +23,10 @@ mod write_limit;
 
 use std::{mem, slice};
 
-use skiff::{At, Batch, Bytes, Encoded, Environment, Index, Interrupt, Raw, Step};
+use skiff::{
+    At, Batch, Bytes, Encoded, Index, Raw,
+    internal::{Environment, Interrupt, Step},
+};
 
 use self::attempt::{
     Accepted, Attempt, Command, Mode, alone, attempt_command, attempt_migration, in_savepoint,

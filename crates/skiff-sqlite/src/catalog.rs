@@ -14,7 +14,9 @@
 //! creates `skiff_migration_runs`, and the second rules apply to a database that has this table.
 
 use rusqlite::{Connection, Result};
-use skiff::{At, Bytes, Checkpoint, Environment, Index, LogTime, MigrationOutcome, Opened};
+use skiff::{
+    At, Bytes, Checkpoint, Index, LogTime, MigrationOutcome, Opened, internal::Environment,
+};
 
 use crate::{
     adoption,

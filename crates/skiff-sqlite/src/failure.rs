@@ -3,7 +3,7 @@
 use std::io;
 
 use rusqlite::{ErrorCode, ffi};
-use skiff::{Index, MachineError, Malformed, SpaceWait};
+use skiff::{Index, MachineError, Malformed, internal::SpaceWait};
 
 use crate::rejection::Rejection;
 

@@ -10,10 +10,7 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 use skiff::{
     MachineError,
-    disk::{
-        disk::{Disk, files::FileDisk},
-        portable,
-    },
+    internal::{Disk, FileDisk, portable},
 };
 use tempfile::NamedTempFile;
 

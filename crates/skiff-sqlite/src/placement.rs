@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use skiff::disk::portable::{self, FileId};
+use skiff::internal::portable::{self, FileId};
 use tempfile::NamedTempFile;
 
 const RESCUE: &str = "-skiff-rescue";

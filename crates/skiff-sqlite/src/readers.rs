@@ -18,7 +18,7 @@ use rusqlite::{
     Connection, OpenFlags,
     hooks::{AuthAction, AuthContext, Authorization},
 };
-use skiff::Interrupt;
+use skiff::internal::Interrupt;
 
 use crate::{
     failure::Fallible,

@@ -9,7 +9,10 @@ use rusqlite::{
     Connection,
     backup::{Backup, StepResult},
 };
-use skiff::{Checkpoint, SpaceWait, disk::portable};
+use skiff::{
+    Checkpoint,
+    internal::{SpaceWait, portable},
+};
 use tempfile::NamedTempFile;
 
 use crate::{

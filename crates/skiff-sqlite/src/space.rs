@@ -14,7 +14,7 @@ use std::{
 
 pub(crate) use rusqlite::wal::CheckpointMode;
 use rusqlite::{Connection, ErrorCode, MAIN_DB};
-use skiff::SpaceWait;
+use skiff::internal::SpaceWait;
 
 use crate::{
     failure::{Failure, Fallible},

@@ -6,9 +6,10 @@ use anyhow::Result;
 use bytes::Bytes;
 use skiff::{
     core::{Entry, HardState, Index, LogTime, NodeId, Payload, Term, Write},
-    disk::{DiskPersistence, Log, LogId, Opened, Options, disk::files::FileDisk},
+    disk::DiskPersistence,
     storage::{Done, LogStore, Opening, Persistence, Recovered, Store, Written},
 };
+use skiff_wal::{Log, LogId, Opened, Options, disk::files::FileDisk};
 
 use super::appender::{Appender, Load};
 

@@ -38,8 +38,9 @@ use std::{
 };
 
 use skiff::{
-    Builder, MachineErrorKind, Node, NodeError, NodeStanding, ReplicaError, ReplicaStartError,
-    Role, Snapshots, StartError, Status, Tls,
+    Builder, MachineErrorKind, Node, NodeError, NodeStanding, ReplicaError, Role, Snapshots,
+    StartError, Status, Tls,
+    internal::ReplicaStartError,
     storage::{LockHolder, StoreError},
 };
 use tokio::{

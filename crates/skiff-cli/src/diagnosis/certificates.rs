@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use skiff::{
-    CertificateRole, NodeStanding, Problem, Status,
+    NodeStanding, Status,
+    internal::{CertificateRole, Problem},
     transport::{Cause, CertificateStatus, TlsStatus},
 };
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use skiff::{Condition, Impact, Problem, Status};
+use skiff::{Condition, Impact, Status, internal::Problem};
 
 use super::{Finding, Survey, remedy::Command};
 use crate::output::text::names;

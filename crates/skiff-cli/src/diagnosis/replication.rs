@@ -3,7 +3,7 @@
 //! Divergence is read from the members' last comparison. The doctor starts none.
 
 use indicatif::HumanBytes;
-use skiff::{NodeStanding, Problem, Role, Status};
+use skiff::{NodeStanding, Role, Status, internal::Problem};
 
 use super::{
     Finding,

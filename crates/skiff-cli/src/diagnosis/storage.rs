@@ -4,7 +4,10 @@
 //! no longer reports a recent write.
 
 use indicatif::HumanBytes;
-use skiff::{Problem, Status, UnreadyCause};
+use skiff::{
+    Status,
+    internal::{Problem, UnreadyCause},
+};
 
 use super::{
     Finding,

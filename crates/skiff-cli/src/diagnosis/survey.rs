@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use skiff::{Client, MemberStatus, NodeStanding, Problem, ReadError, Role, Status};
+use skiff::{Client, MemberStatus, NodeStanding, ReadError, Role, Status, internal::Problem};
 use skiff_kv::Kv;
 use tokio::{
     net::lookup_host,

@@ -226,9 +226,9 @@ fn a_condition_is_not_repeated_beside_its_own_check() {
 fn a_derived_condition_without_its_own_check_is_reported() {
     let hold = skiff::FeedHoldStatus::default();
     let problems = [
-        skiff::Problem::HoldCopying(&hold),
-        skiff::Problem::HoldLagging(&hold),
-        skiff::Problem::HoldLost(&hold),
+        skiff::internal::Problem::HoldCopying(&hold),
+        skiff::internal::Problem::HoldLagging(&hold),
+        skiff::internal::Problem::HoldLost(&hold),
     ];
     let conditions = problems.map(|problem| problem.condition().unwrap());
     let found = codes(|all| {
@@ -329,7 +329,7 @@ fn a_leader_that_cannot_commit_is_critical_and_its_lagging_voters_are_named() {
             peer["lagging"] = json!(true);
         }
         let status = serde_json::from_value(all[0].clone()).unwrap();
-        let problems = skiff::Problem::all(&status, NOW).into_iter();
+        let problems = skiff::internal::Problem::all(&status, NOW).into_iter();
         all[0]["conditions"] = json!(Vec::from_iter(problems.filter_map(|one| one.condition())));
     };
     assert_eq!(codes(stalled), ["member-lagging", "member-lagging", "cannot-commit"]);

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use skiff::{
-    Standing,
     core::NodeId,
-    storage::{Identity, Opening, Persistence, Store, StoreError},
+    storage::{Identity, Opening, Persistence, Standing, Store, StoreError},
 };
 use skiff_wal::{DiskPersistence, inspect::inspect};
 

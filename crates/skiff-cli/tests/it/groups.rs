@@ -3,10 +3,11 @@
 use std::{fs, process::Command};
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Host, Node, StateMachine, disk::inspect::inspect};
+use skiff::{At, Host, Node, StateMachine};
 use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 use skiff_test_support::{eventually, finish, free_address, output_text};
+use skiff_wal::inspect::inspect;
 
 #[test]
 fn one_group_is_inspected_backed_up_and_recovered() {

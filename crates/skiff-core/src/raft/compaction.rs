@@ -65,8 +65,7 @@ impl Raft {
         self.local.config.keep_entries = entries;
     }
 
-    /// Internal. Compacts the log up to the latest snapshot, without a trailing window.
-    #[doc(hidden)]
+    /// Compacts the log up to the latest snapshot, without a trailing window.
     pub fn drop_trailing_window(&mut self) {
         if self.stopped.is_none() {
             let kept = core::mem::take(&mut self.local.config.keep_entries);
@@ -75,8 +74,7 @@ impl Raft {
         }
     }
 
-    /// Internal. The last index that the state machine's snapshot and checkpoint allow to compact.
-    #[doc(hidden)]
+    /// The last index that the state machine's snapshot and checkpoint allow to compact.
     #[must_use]
     pub fn compactable(&self) -> Index {
         let local = &self.local;
@@ -88,8 +86,7 @@ impl Raft {
         applied.min(checkpoint).min(local.log.durable)
     }
 
-    /// Internal. The last index before the trailing window, which compaction keeps.
-    #[doc(hidden)]
+    /// The last index before the trailing window, which compaction keeps.
     #[must_use]
     pub fn trailing_window_start(&self) -> Index {
         let config = &self.local.config;

@@ -38,7 +38,6 @@ impl Raft {
     /// Hashes the node's state into `to`. Call it only when `poll` returns `None`. Peers are
     /// visited in the order of `members`. Only node IDs use `write_u128`, so a hasher can permute
     /// them. The result is not stable across builds.
-    #[doc(hidden)]
     pub fn fingerprint(&self, members: &[NodeId], to: &mut impl Hasher) {
         let local = &self.local;
         let due = local.election_deadline.map(|at| at.since(local.now));
@@ -65,7 +64,6 @@ impl Raft {
     }
 
     /// Reseeds the RNG, so that nodes with equal fingerprints behave identically.
-    #[doc(hidden)]
     pub const fn seed_rng(&mut self, seed: u64) {
         self.local.rng = Rng::new(seed);
     }

@@ -18,29 +18,22 @@ impl Raft {
         self.local.awaits_nominee = true;
     }
 
-    /// Lets this node promote only these learners, or with `None` any. Internal: it is not part of
-    /// the API.
-    #[doc(hidden)]
+    /// Lets this node promote only these learners, or with `None` any.
     pub fn restrict_promotions(&mut self, learners: Option<BTreeSet<NodeId>>) {
         self.local.promotable = learners;
     }
 
     /// Lets only these learners take a voter's place. Until the first call, any learner may.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
     pub fn restrict_replacements(&mut self, learners: BTreeSet<NodeId>) {
         self.local.may_replace = Some(learners);
     }
 
-    /// Keeps this node, while it leads, from promoting the learner that replaces it. Internal; not a
-    /// stable API.
-    #[doc(hidden)]
+    /// Keeps this node, while it leads, from promoting the learner that replaces it.
     pub const fn defer_own_replacement(&mut self, is_deferred: bool) {
         self.local.defers_own_replacement = is_deferred;
     }
 
-    /// Whether this leader could promote the learner that replaces it. Internal; not a stable API.
-    #[doc(hidden)]
+    /// Whether this leader could promote the learner that replaces it.
     #[must_use]
     pub fn is_own_replacement_due(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.is_own_replacement_due(&self.local))
@@ -61,17 +54,14 @@ impl Raft {
         leader.changes.leaving.is_some() || leader.has_lagging_disk(&self.local)
     }
 
-    /// Whether this leader's disk has stayed far slower than those of a quorum. Internal; not a stable
-    /// API.
-    #[doc(hidden)]
+    /// Whether this leader's disk has stayed far slower than those of a quorum.
     #[must_use]
     pub fn has_slow_disk(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.disk_speed.is_slow(self.local.now))
     }
 
     /// On a leader, the longest round trip to a voter that responds, in nanoseconds. Zero if none is
-    /// known. Internal; not a stable API.
-    #[doc(hidden)]
+    /// known.
     #[must_use]
     pub fn round_trip(&self) -> u64 {
         let Role::Leader(leader) = &self.role else { return 0 };

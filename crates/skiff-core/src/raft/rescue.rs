@@ -1,5 +1,4 @@
-//! What a replica needs from the core to save its state when its stored data is corrupt. These
-//! methods are internal to Skiff, and not a stable API.
+//! What a replica needs from the core to save its state when its stored data is corrupt.
 
 use crate::{
     membership::Membership,
@@ -9,7 +8,6 @@ use crate::{
 
 impl Raft {
     /// Stops all compaction, or catches up on it. A snapshot from the leader still replaces the log.
-    #[doc(hidden)]
     pub fn pause_compaction(&mut self, is_paused: bool) {
         let resumes = self.local.is_compaction_paused && !is_paused;
         self.local.is_compaction_paused = is_paused;
@@ -19,7 +17,6 @@ impl Raft {
     }
 
     /// Whether compaction is [paused](Self::pause_compaction).
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_compaction_paused(&self) -> bool {
         self.local.is_compaction_paused
@@ -27,7 +24,6 @@ impl Raft {
 
     /// Compacts the log up to this unreadable entry as soon as a snapshot covers it, whatever the
     /// trailing window, a hold or a peer would retain.
-    #[doc(hidden)]
     pub fn compact_corrupt(&mut self, through: Option<Index>) {
         self.local.corrupt_through = through.unwrap_or(Index::ZERO);
         if through.is_some() && self.stopped.is_none() {
@@ -37,7 +33,6 @@ impl Raft {
 
     /// Like [`snapshot_point`](Self::snapshot_point), for a state machine that was given the
     /// entries up to `index`, and will get no more.
-    #[doc(hidden)]
     #[must_use]
     pub fn snapshot_point_at(&self, index: Index) -> Option<SnapshotPoint> {
         let local = &self.local;

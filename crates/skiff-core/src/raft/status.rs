@@ -180,8 +180,6 @@ impl Raft {
     }
 
     /// Whether this leader rejects all proposals, because it is about to step down as a non-voter.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
     #[must_use]
     pub const fn is_leaving(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.changes.leaving.is_some())

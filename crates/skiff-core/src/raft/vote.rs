@@ -12,9 +12,7 @@ const TERM_LEAP_MAX: u64 = 1 << 32;
 
 impl Raft {
     /// Makes the first election due within `delay` nanoseconds of the end of any lease promise. A
-    /// node that has just started knows no leader, and its pre-vote cannot disturb one. Internal; not
-    /// a stable API.
-    #[doc(hidden)]
+    /// node that has just started knows no leader, and its pre-vote cannot disturb one.
     pub fn limit_first_election(&mut self, delay: u64) {
         let local = &mut self.local;
         let released = local.now.after(local.promise_left());

@@ -11,9 +11,9 @@ use bytes::{Buf, Bytes};
 use crc32c::Crc32cWriter;
 use prost::Message;
 use skiff::{
-    Index, Lineage, Sessions, Snapshots, Term,
+    Index, Snapshots, Term,
     core::Position,
-    disk::backup::BackupEncoder,
+    internal::{BackupEncoder, Lineage, Sessions},
     storage::{SnapshotInfo, SnapshotMeta},
 };
 

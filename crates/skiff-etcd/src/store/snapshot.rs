@@ -12,7 +12,7 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use bytes::Bytes;
 use prost::Message;
-use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots, on_applying_thread};
+use skiff::{Checkpoint, MachineError, SnapshotWriter, Snapshots, internal::on_applying_thread};
 
 use super::{Alarms, Auth, History, Keyspace, Leases, Record, Reservations, Store};
 use crate::{

@@ -8,7 +8,7 @@ use std::{fmt, mem};
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
-use skiff::on_applying_thread;
+use skiff::internal::on_applying_thread;
 
 use super::size;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use serde::Deserialize;
-use skiff::{Client, CommandError, MemberChange, Options, Refused};
+use skiff::{Client, CommandError, MemberChange, Options, internal::Refused};
 use tokio::task::JoinSet;
 
 use super::{

@@ -29,7 +29,10 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use skiff::{Checkpoint, Index, Interrupt, MachineError, SpaceWait, disk::portable};
+use skiff::{
+    Checkpoint, Index, MachineError,
+    internal::{Interrupt, SpaceWait, portable},
+};
 use tracing::warn;
 
 /// The prefix makes the library quarantine the file together with the log.

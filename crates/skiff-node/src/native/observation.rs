@@ -32,8 +32,8 @@ impl Observation {
         });
         let recorder = has_metrics.then(|| {
             let durations = Matcher::Suffix("_seconds".to_owned());
-            let builder =
-                PrometheusBuilder::new().set_buckets_for_metric(durations, skiff::DURATION_BUCKETS);
+            let builder = PrometheusBuilder::new()
+                .set_buckets_for_metric(durations, skiff::internal::DURATION_BUCKETS);
             builder.expect("there are buckets").build_recorder()
         });
         Self { subscriber, recorder }

@@ -2,7 +2,8 @@
 //! command-line flags and Rust methods. An error without such a remedy keeps its message.
 
 use skiff::{
-    NodeError, OptionsError, ReplicaError, ReplicaStartError, StartError,
+    NodeError, OptionsError, ReplicaError, StartError,
+    internal::ReplicaStartError,
     storage::{LockHolder, StoreError},
     tls::TlsError,
     transport::{ConnectionError, TransportError},

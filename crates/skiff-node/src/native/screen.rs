@@ -19,7 +19,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use skiff::{HeldRequest, Leader, Refused, SessionAsk, transport::Ask};
+use skiff::{
+    Leader,
+    internal::{HeldRequest, Refused, SessionAsk},
+    transport::Ask,
+};
 use tokio::{
     sync::mpsc,
     task::{JoinHandle, spawn_blocking},

@@ -28,10 +28,9 @@ pub(crate) fn publish(backup: CompleteBackup, from: &Path, to: &Path) -> Result<
     Ok(())
 }
 
-/// Whether the file system can sync the directory `dir`. Internal; not a stable API.
+/// Whether the file system can sync the directory `dir`.
 ///
 /// A failure of the disk counts as `true`, and is left for the real sync to report.
-#[doc(hidden)]
 #[must_use]
 pub fn can_sync_directory(dir: &Path) -> bool {
     !portable::sync_directory(dir).is_err_and(|error| portable::is_unsupported(&error))

@@ -57,7 +57,6 @@ struct Plan<'a> {
 }
 
 /// Whether a target that was itself drained takes replicas. Internal; not a stable API.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainedTargets {
     /// The caller has named all hosts.

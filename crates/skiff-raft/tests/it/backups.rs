@@ -136,7 +136,7 @@ async fn cancelled_backup_leaves_no_partial_file() {
         soon("the next", nodes[0].backup(&directory.path().join("next"))).await.unwrap();
         fs::remove_file(directory.path().join("next")).unwrap();
         if file.exists() {
-            skiff::disk::backup::Backup::open(&file).unwrap();
+            skiff_wal::backup::Backup::open(&file).unwrap();
             fs::remove_file(&file).unwrap();
         }
     }

@@ -10,14 +10,10 @@ use std::{
 use bytes::Bytes;
 use skiff::{
     At, Batch, Checkpoint, Consistency, Event, MachineError, Node, Opened, SnapshotWriter,
-    Snapshots, StartError, StateMachine,
-    core::Index,
-    disk::{
-        DiskPersistence,
-        disk::sim::{CrashOutcome, SimDisk},
-    },
+    Snapshots, StartError, StateMachine, core::Index, disk::DiskPersistence,
     transport::MemoryNetwork,
 };
+use skiff_wal::disk::sim::{CrashOutcome, SimDisk};
 use tokio::sync::watch;
 
 use crate::common::{soon, until};

@@ -237,7 +237,7 @@ async fn a_last_replica_is_saved_from_a_journal_that_lost_its_end() {
         length.map_or_else(|| fs::remove_file(&last), truncate).unwrap();
         assert!(site.builder(0).start().await.unwrap_err().is_damage());
         let found = Inspection::of(&dir).unwrap().unwrap();
-        assert!(found.groups().iter().all(|it| it.standing == skiff::Standing::Lost));
+        assert!(found.groups().iter().all(|it| it.standing == skiff::storage::Standing::Lost));
         assert_eq!(found.extract(1, &copy(length)).unwrap(), None);
     }
     Recovery::new(copy(None)).plan().unwrap().execute().unwrap();

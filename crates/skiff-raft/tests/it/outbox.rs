@@ -9,15 +9,11 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use skiff::{
     Builder, CommandError, Consistency, Cursor, FeedError, FeedItem, Index, Node, Snapshots,
-    StateMachine,
-    disk::{
-        DiskPersistence,
-        disk::{
-            Disk,
-            sim::{CrashOutcome, SimDisk},
-        },
-    },
-    transport::MemoryNetwork,
+    StateMachine, disk::DiskPersistence, transport::MemoryNetwork,
+};
+use skiff_wal::disk::{
+    Disk,
+    sim::{CrashOutcome, SimDisk},
 };
 
 use self::machines::{DurableSum, Engine, Mailer, SLOW, Subject, items_of};

@@ -8,9 +8,9 @@ use std::{
 
 use skiff::{
     At, Checkpoint, MachineError, Node, Opened, SnapshotWriter, Snapshots, StateMachine,
-    disk::{DiskPersistence, disk::sim::SimDisk},
-    transport::MemoryNetwork,
+    disk::DiskPersistence, transport::MemoryNetwork,
 };
+use skiff_wal::disk::sim::SimDisk;
 use tokio::{
     sync::oneshot,
     time::{Instant, advance, sleep},

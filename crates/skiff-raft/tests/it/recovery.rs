@@ -4,12 +4,11 @@ use std::{fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Builder, Consistency, Index, LogTime, Node, NodeError, ReadError, Standing, StartError,
-    StateMachine,
+    At, Builder, Consistency, Index, LogTime, Node, NodeError, ReadError, StartError, StateMachine,
     backup::BackupError,
     disk::DiskPersistence,
     recover::{self, RecoverError, Recovery},
-    storage::{Identity, Opening, Persistence},
+    storage::{Identity, Opening, Persistence, Standing},
     transport::MemoryNetwork,
 };
 use skiff_replica::ReplicaError;

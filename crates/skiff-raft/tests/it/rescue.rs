@@ -12,7 +12,6 @@ use std::{
 use skiff::{
     Builder, Consistency, Host, Node, Status,
     core::{Entry, Index, Position, Write},
-    disk::inspect::inspect,
     storage::{
         Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence, Recovered,
         SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, Store, StoreError, Written,
@@ -20,6 +19,7 @@ use skiff::{
     transport::MemoryNetwork,
 };
 use skiff_test_support::free_address;
+use skiff_wal::inspect::inspect;
 use tempfile::tempdir;
 
 use crate::common::{Counter, eventually, soon, until};

@@ -129,8 +129,7 @@ pub(crate) fn resume(stored: Stored, local: &mut Local) -> Result<Resumed, Start
 }
 
 /// Makes a start's checks of a durable state machine, for a stopped member with this log and this
-/// newest snapshot. Internal to Skiff; not a stable API.
-#[doc(hidden)]
+/// newest snapshot.
 pub fn check_machine(
     log: &Recovered,
     meta: &SnapshotMeta,

@@ -58,9 +58,6 @@ use std::ops::Range;
 use skiff_storage::DiskSpace;
 
 /// The free space without the part that is preallocated for the log.
-///
-/// Internal: it is not part of the API.
-#[doc(hidden)]
 #[must_use]
 pub const fn free_outside_log(room: &DiskSpace) -> u64 {
     room.free.saturating_sub(room.own)
@@ -215,18 +212,12 @@ const FLOOR_DIVISOR: u64 = 32;
 const LEFT_DIVISOR: u64 = 4;
 
 /// Whether a snapshot that is being written has reached the disk's last free space.
-///
-/// Internal: it is not part of the API.
-#[doc(hidden)]
 #[must_use]
 pub fn is_below_snapshot_floor(room: &DiskSpace) -> bool {
     free_outside_log(room) < FLOOR.min(room.total / FLOOR_DIVISOR)
 }
 
 /// The space that must stay free after a snapshot that goes below the floor.
-///
-/// Internal: it is not part of the API.
-#[doc(hidden)]
 #[must_use]
 pub const fn min_free_after_snapshot(free_at_start: u64) -> u64 {
     free_at_start / LEFT_DIVISOR

@@ -93,7 +93,7 @@ impl<M: Snapshots> Applier<M> {
         };
         if let Err(error) = applier.resume(&opened) {
             let index = applier.applied;
-            applier.failed = Some(ApplyError { index, cause: error });
+            applier.failed = Some(ApplyError { index, cause: error.into() });
         }
         applier
     }
@@ -123,8 +123,6 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// The results that members compare, unless they are still those that the driver has `reported`.
-    /// Shared with `skiff` and `skiff-sim`; not a stable API.
-    #[doc(hidden)]
     pub fn changed_results(&self, reported: &mut Option<ResultsKey>) -> Option<MachineResults> {
         if M::IS_REJECTION.is_none() || self.failed.is_some() {
             return None;
@@ -172,8 +170,7 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Like [`digest`](Self::digest), for a state machine that [defers](Snapshots::defer_digest)
-    /// it; otherwise `None`. Shared with `skiff`; not a stable API.
-    #[doc(hidden)]
+    /// it; otherwise `None`.
     pub fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError> {
         self.ensure_applied(index)?;
         let Some(job) = catch(|| Ok(self.machine.defer_digest()))? else { return Ok(None) };
@@ -181,8 +178,7 @@ impl<M: Snapshots> Applier<M> {
         Ok(Some(Box::new(move || Ok(sessions.digest(catch(job)?)))))
     }
 
-    /// Calls [`Snapshots::check_files`]. Shared with `skiff`; not a stable API.
-    #[doc(hidden)]
+    /// Calls [`Snapshots::check_files`].
     pub fn check_files(&self) -> Result<(), MachineError> {
         catch(|| self.machine.check_files())
     }
@@ -314,8 +310,7 @@ impl<M: Snapshots> Applier<M> {
 
     /// Like [`apply_run`](Self::apply_run), but may [end early](Batch::allow_early_end) once
     /// `is_overdue` returns `true`. The caller then passes the entries after the returned index
-    /// again. Shared with `skiff`; not a stable API.
-    #[doc(hidden)]
+    /// again.
     pub fn apply_until(
         &mut self,
         run: &Run,
@@ -419,7 +414,7 @@ impl<M: Snapshots> Applier<M> {
             let index = entry.index;
             self.emitted.extend(self.replay.take_items(index).map(|items| (index, items)));
             let is_executed = self.replay.update(&mut self.sessions, entry);
-            if !is_executed.map_err(|error| ApplyError { index, cause: error })? {
+            if !is_executed.map_err(|error| ApplyError { index, cause: error.into() })? {
                 self.unexecuted.push(index);
             } else if let Some(command) = command_of(entry) {
                 let at = At::new(self.instance, entry.position(), entry.time);
@@ -574,7 +569,6 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Like [`query`](Self::query), but leaves it to the caller to run a deferred query.
-    #[doc(hidden)]
     pub fn start_query(&self, query: &Bytes) -> Result<StartedQuery, Refused>
     where
         M: Queries,
@@ -600,11 +594,12 @@ impl<M: Snapshots> Applier<M> {
     }
 }
 
-/// An encoded answer, or the job that produces it. Shared with `skiff`; not a stable API.
-#[doc(hidden)]
+/// An encoded answer, or the job that produces it.
 #[expect(missing_debug_implementations, reason = "it contains a closure")]
 pub enum StartedQuery {
+    /// The state machine has answered at once.
     Answered(Bytes),
+    /// The job may block, and runs without the state machine.
     Deferred(DeferredAnswer<Result<Bytes, Refused>>),
 }
 

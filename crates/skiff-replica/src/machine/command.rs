@@ -9,9 +9,7 @@ use crate::{
 };
 
 /// Encodes a command, unless it requires more than the state machine's own version. The replica
-/// checks only for older members, which saves it decoding each command. Shared with `skiff`; not a
-/// stable API.
-#[doc(hidden)]
+/// checks only for older members, which saves it decoding each command.
 pub fn encode_command<M: StateMachine>(command: M::Command) -> Result<Bytes, Refused> {
     // The replica treats a panic in the same way.
     let required = catch(|| Ok(M::required_version(&command))).unwrap_or(M::VERSION);

@@ -15,12 +15,14 @@ use crate::{sessions::Sessions, types::MachineError};
 /// Declares the trait, and implements each listed method with the applier's own.
 macro_rules! erased_applier {
     ($(fn $name:ident(self: $self:ty $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
-        /// The methods of [`Applier`] whose signatures do not depend on the state machine. Shared
-        /// by `skiff` and `skiff-sim`; not a stable API.
-        #[doc(hidden)]
+        /// The methods of [`Applier`] whose signatures do not depend on the state machine.
         pub trait ErasedApplier: Any + Send + Sync {
-            $(fn $name(self: $self $(, $arg: $type)*) $(-> $result)?;)*
+            $(
+                #[doc = concat!("See [`Applier::", stringify!($name), "`].")]
+                fn $name(self: $self $(, $arg: $type)*) $(-> $result)?;
+            )*
 
+            /// See [`restore_snapshot`](crate::restore_snapshot).
             fn restore_snapshot(
                 &mut self,
                 store: &dyn SnapshotStore,
@@ -31,6 +33,7 @@ macro_rules! erased_applier {
                 self.restore_opened(&*source, position, node)
             }
 
+            /// Like `restore_snapshot`, for a driver that opens the snapshot itself.
             fn restore_opened(
                 &mut self,
                 source: &dyn SnapshotSource,

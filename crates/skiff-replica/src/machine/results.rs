@@ -26,8 +26,7 @@ impl MigrationOutcome {
     }
 }
 
-/// A state machine's results up to an entry. Internal; not a stable API.
-#[doc(hidden)]
+/// A state machine's results up to an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineResults {
     pub(crate) applied: Index,
@@ -47,8 +46,7 @@ impl MachineResults {
     }
 }
 
-/// Identifies [`MachineResults`], apart from their applied index. Internal; not a stable API.
-#[doc(hidden)]
+/// Identifies [`MachineResults`], apart from their applied index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultsKey {
     pub(super) hash: Option<u64>,

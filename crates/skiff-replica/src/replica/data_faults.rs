@@ -1,5 +1,4 @@
-//! Dispatches the findings about corrupt data. The public methods are internal to Skiff, and not a
-//! stable API.
+//! Dispatches the findings about corrupt data.
 
 use skiff_core::Index;
 
@@ -11,7 +10,6 @@ use crate::{
 
 impl Replica {
     /// The findings that still matter to a running member.
-    #[doc(hidden)]
     #[must_use]
     pub fn rescue_status(&self) -> RescueStatus<'_> {
         if self.raft().is_none() {
@@ -27,7 +25,6 @@ impl Replica {
 
     /// After [`Job::Stop`](crate::Job::Stop): what the driver needs to save the state for the last
     /// time. `None` if the node was no running member, or its state cannot be trusted.
-    #[doc(hidden)]
     pub const fn take_final_state(&mut self) -> Option<Box<FinalState>> {
         self.final_state.take()
     }

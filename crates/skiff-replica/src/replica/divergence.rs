@@ -7,15 +7,13 @@ use super::Replica;
 use crate::{comparison::Comparison, machine::MigrationOutcome};
 
 impl Replica {
-    /// The members whose rejections or migrations differ. Internal; not a stable API.
-    #[doc(hidden)]
+    /// The members whose rejections or migrations differ.
     #[must_use]
     pub fn differing_results(&self) -> Option<&Comparison> {
         self.results.report()
     }
 
-    /// The state machine's latest migration. Internal; not a stable API.
-    #[doc(hidden)]
+    /// The state machine's latest migration.
     #[must_use]
     pub fn last_migration(&self) -> Option<&MigrationOutcome> {
         self.results.last_migration()

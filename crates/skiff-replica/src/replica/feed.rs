@@ -8,7 +8,6 @@ use super::Replica;
 impl Replica {
     /// The index from which compacted entries may still arrive from a peer. It changes whenever a
     /// chunk is stored.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub const fn feed_expected_from(&self) -> Option<Index> {
@@ -16,7 +15,6 @@ impl Replica {
     }
 
     /// The space that dropping the node's feed holds would free.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub const fn freeable_hold_bytes(&self) -> u64 {
@@ -24,7 +22,6 @@ impl Replica {
     }
 
     /// Whether there are holds, but each belongs to another instance or has exceeded its bound.
-    #[doc(hidden)]
     #[must_use]
     pub fn ignores_feed_holds(&self) -> bool {
         self.retention.ignores_holds()

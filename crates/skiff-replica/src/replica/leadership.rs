@@ -11,8 +11,7 @@ use crate::{
 
 impl Replica {
     /// The term in which leader tasks may run: this node leads, has caught up, and is not about to
-    /// give up its leadership. Internal; not a stable API.
-    #[doc(hidden)]
+    /// give up its leadership.
     #[must_use]
     pub fn leader_task_term(&self) -> Option<Term> {
         let raft = self.raft().filter(|raft| raft.is_caught_up_leader())?;

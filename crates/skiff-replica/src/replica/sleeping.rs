@@ -36,8 +36,6 @@ impl Replica {
     }
 
     /// When the leader must next attend to the state machine's timer, even if its host is busy.
-    /// Internal; not a stable API.
-    #[doc(hidden)]
     #[must_use]
     pub const fn timer_deadline(&self) -> Option<Instant> {
         self.timer.deadline()

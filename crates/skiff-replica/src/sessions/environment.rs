@@ -9,8 +9,7 @@ const TAG: u8 = 7;
 const SECOND_TAG: u8 = 8;
 
 /// The payload of a `session` entry for a state machine that
-/// [reads its environment](crate::StateMachine::READS_ENVIRONMENT). Internal; not a stable API.
-#[doc(hidden)]
+/// [reads its environment](crate::StateMachine::READS_ENVIRONMENT).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Environment {
     /// The leader's wall clock at the entry's log time, in nanoseconds since the Unix epoch.

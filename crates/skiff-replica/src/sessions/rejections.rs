@@ -20,8 +20,7 @@ use skiff_transport::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The payload of the `session` entry at which all members start a new record. The tag continues
-/// those of the environment entries. Internal; not a stable API.
-#[doc(hidden)]
+/// those of the environment entries.
 pub const RESTART_REJECTIONS: &[u8] = &[9];
 
 /// The most values in a record, and the number of newest ones among which none is omitted.

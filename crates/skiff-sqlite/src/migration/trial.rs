@@ -15,7 +15,7 @@ use std::{
 };
 
 use rusqlite::{Connection, Error, ErrorCode};
-use skiff::{At, Environment};
+use skiff::{At, internal::Environment};
 
 use super::{Migration, STEP_LIMIT, first_version, next, violated_table};
 use crate::{

@@ -25,7 +25,7 @@ use std::{
 };
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
-use skiff::SpaceWait;
+use skiff::internal::SpaceWait;
 
 use crate::{
     failure::{Failure, Fallible},

@@ -6,7 +6,9 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Checkpoint, Encoded, Environment, Index, LogTime, Snapshots, StateMachine, Term};
+use skiff::{
+    At, Checkpoint, Encoded, Index, LogTime, Snapshots, StateMachine, Term, internal::Environment,
+};
 use skiff_replica::{
     Applier, Apply, ApplyError, Token,
     core::{Entry, Payload},

@@ -1,6 +1,6 @@
 //! Whatever fails on every node is a rejection of one command, whichever batch that is in.
 
-use skiff::{Consistency, Encoded, SessionEntry, SessionId};
+use skiff::{Consistency, Encoded, SessionId, internal::SessionEntry};
 use skiff_replica::{Limits, core::Payload};
 use skiff_sqlite::Rejection;
 

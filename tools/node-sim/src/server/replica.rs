@@ -9,8 +9,8 @@ use std::{
 };
 
 use skiff::{
-    Builder, EndSignal, HostError, Leadership, Node, NodeError, ReplicaStartError, Role, Snapshots,
-    StartError, Status, disk::DiskPersistence, storage::StoreError,
+    Builder, EndSignal, HostError, Leadership, Node, NodeError, Role, Snapshots, StartError,
+    Status, disk::DiskPersistence, internal::ReplicaStartError, storage::StoreError,
 };
 use skiff_redb::RedbKv;
 use tokio::time::sleep;

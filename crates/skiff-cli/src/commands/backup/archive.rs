@@ -80,7 +80,7 @@ impl Archive {
         let disk = FileDisk::new(&self.0);
         // The new name must be durable before `prune` deletes older backups. Where that cannot be
         // ensured, they are still deleted, or the volume would fill up.
-        let can_sync = skiff::backup::can_sync_directory(&self.0);
+        let can_sync = skiff::internal::can_sync_directory(&self.0);
         let mut renamed = disk.rename(INCOMING, &name);
         if can_sync {
             renamed = renamed.and_then(|()| disk.sync_dir());

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skiff::{Address, DrainedTargets, MoveError, MoveProgress};
+use skiff::{Address, MoveError, MoveProgress, internal::DrainedTargets};
 
 use crate::{
     connect::Nodes,

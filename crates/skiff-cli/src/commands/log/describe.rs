@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff::{
-    Encoded, Index, SessionEntry,
+    Encoded, Index,
     core::Payload,
+    internal::SessionEntry,
     storage::{Gap, Identity},
 };
 use skiff_kv::Command;
@@ -28,11 +29,13 @@ pub(super) fn content(payload: &Payload) -> String {
             Ok(SessionEntry::Single { command: bytes, .. }) => {
                 format!("{}, in a single-command session", command(&bytes))
             }
-            Err(_) if skiff::Environment::decode(bytes).is_some() => {
+            Err(_) if skiff::internal::Environment::decode(bytes).is_some() => {
                 "wall clock and members' version".to_owned()
             }
-            Err(_) if bytes == skiff::RESTART_REJECTIONS => "start comparing rejections".to_owned(),
-            Err(_) => match skiff::HoldChange::decode(bytes) {
+            Err(_) if bytes == skiff::internal::RESTART_REJECTIONS => {
+                "start comparing rejections".to_owned()
+            }
+            Err(_) => match skiff::internal::HoldChange::decode(bytes) {
                 Some(change) => format!("change feed hold {:?}", change.name()),
                 None => format!("undecodable session entry, {} bytes", bytes.len()),
             },

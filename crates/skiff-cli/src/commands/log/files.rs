@@ -14,8 +14,9 @@ use std::{
 };
 
 use skiff::{
-    MachineError, MachineErrorKind, Opened, ReplicaStartError, Snapshots, check_machine,
+    MachineError, MachineErrorKind, Opened, Snapshots,
     core::{NodeId, Position},
+    internal::{ReplicaStartError, check_machine},
     storage::{Recovered, SnapshotMeta, StoreError},
 };
 use skiff_redb::RedbKv;

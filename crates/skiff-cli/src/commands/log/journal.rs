@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, path::Path, time::SystemTime};
 
 use serde_json::json;
-use skiff::{Standing, disk::journal::Inspection, storage::Recovered};
+use skiff::{
+    disk::journal::Inspection,
+    storage::{Recovered, Standing},
+};
 use skiff_wal::inspect::inspect;
 
 use super::files::{self, Findings, Problem};

@@ -49,7 +49,10 @@ fn build() -> Result<PrometheusRecorder, BuildError> {
     // etcd's own buckets for this metric: 1 ms, doubling up to about 8 s.
     let syncs: Vec<f64> = (0..14).map(|power| f64::from(1 << power) / 1000.0).collect();
     Ok(PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), skiff::DURATION_BUCKETS)?
+        .set_buckets_for_metric(
+            Matcher::Suffix("_seconds".to_owned()),
+            skiff::internal::DURATION_BUCKETS,
+        )?
         .set_buckets_for_metric(Matcher::Full(ETCD_SYNCS.to_owned()), &syncs)?
         .set_buckets_for_metric(Matcher::Prefix("grpc_".to_owned()), CALL_BUCKETS)?
         .build_recorder())

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
-use skiff::{Sessions, storage::StoreError};
+use skiff::{internal::Sessions, storage::StoreError};
 use skiff_wal::backup::BackupReader;
 
 use crate::output::Progress;

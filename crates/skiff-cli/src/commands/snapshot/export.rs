@@ -119,7 +119,7 @@ fn place(mut temporary: NamedTempFile, Export { file, force, .. }: &Export) -> i
         temporary = failed.file;
     }
     let dir = directory_of(file)?;
-    if !skiff::backup::can_sync_directory(&dir) {
+    if !skiff::internal::can_sync_directory(&dir) {
         logging::warning(filesystem::unsynced_warning(file));
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! The lines below the table.
 
-use skiff::{Problem, Status};
+use skiff::{Status, internal::Problem};
 
 use super::priorities;
 use crate::{

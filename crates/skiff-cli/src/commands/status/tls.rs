@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::Table;
 use skiff::{
-    CertificateRole, Problem,
+    internal::{CertificateRole, Problem},
     transport::{LinkStatus, TlsStatus},
 };
 

@@ -4,7 +4,9 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use serde::{Deserialize, Serialize};
-use skiff::{At, Cursor, Emitter, Encoded as _, FeedItem, Node, SessionAsk, StateMachine};
+use skiff::{
+    At, Cursor, Emitter, Encoded as _, FeedItem, Node, StateMachine, internal::SessionAsk,
+};
 
 use super::{releases_since, scenario::in_session, unpack, write::output};
 use crate::common::{PATIENCE, free_address};

@@ -11,8 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use skiff::{
-    Client, Encoded, SessionAsk,
+    Client, Encoded,
     core::NodeId,
+    internal::SessionAsk,
     tcp::TcpTransport,
     transport::{Ask, Body, Envelope, Hello, Inbox, Request, Signal, Standing, Transport},
 };

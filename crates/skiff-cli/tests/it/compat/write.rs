@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use skiff::{SessionAsk, Status};
+use skiff::{Status, internal::SessionAsk};
 
 use super::{
     interface, run,

@@ -213,7 +213,7 @@ fn a_recovery_uses_the_database_after_the_stubs_were_deleted() {
     put(&nodes, 0..12);
     until_stub(&nodes, 0);
     stop(&mut nodes);
-    let snapshots = skiff::disk::inspect::inspect(nodes.dir(0)).unwrap().snapshot_files();
+    let snapshots = skiff_wal::inspect::inspect(nodes.dir(0)).unwrap().snapshot_files();
     snapshots[1..].iter().for_each(|stub| fs::remove_file(stub).unwrap());
     let done = skiff(&["recover", "--yes", "--force", path(&nodes.dir(0))]);
     assert!(done.status.success(), "{}", output_text(&done));

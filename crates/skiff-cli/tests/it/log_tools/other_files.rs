@@ -4,7 +4,6 @@ use std::{fs, path::Path, process::Command};
 
 use skiff::{
     At, Index, Node,
-    disk::inspect::inspect,
     storage::{Opening, Persistence},
 };
 use skiff_kv::Kv;
@@ -13,6 +12,7 @@ use skiff_sqlite::{
     rusqlite::{self, Connection, functions::FunctionFlags},
 };
 use skiff_wal::DiskPersistence;
+use skiff_wal::inspect::inspect;
 use tempfile::TempDir;
 
 use super::{CANNOT, CORRUPT, SOUND};

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use skiff::{
-    Node, Standing, Tls,
+    Node, Tls,
     core::NodeId,
     disk::DiskPersistence,
-    storage::{Identity, Opening, Persistence, Store},
+    storage::{Identity, Opening, Persistence, Standing, Store},
 };
 use skiff_kv::Kv;
 

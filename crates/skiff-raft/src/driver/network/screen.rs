@@ -23,8 +23,7 @@ use crate::driver::mailbox::{Mailbox, Message};
 pub(crate) type Screen = Arc<dyn Fn(HeldRequest) + Send + Sync>;
 
 /// A client's request that awaits a screen's decision. Dropping it leaves the client without an
-/// answer. Internal; not a stable API.
-#[doc(hidden)]
+/// answer.
 pub struct HeldRequest {
     /// The ID of the request in `message`.
     id: u64,

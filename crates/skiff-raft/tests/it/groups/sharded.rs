@@ -187,7 +187,7 @@ fn corrupt_a_page(dir: &std::path::Path) -> usize {
             bytes[page..page + 4096].fill(0xA5);
             fs::write(path, bytes).unwrap();
             let host = Inspection::of(dir).unwrap()?;
-            assert!(host.groups().iter().all(|it| it.standing != skiff::Standing::Lost));
+            assert!(host.groups().iter().all(|it| it.standing != skiff::storage::Standing::Lost));
             let affected = host
                 .groups()
                 .iter()

@@ -13,9 +13,9 @@ use std::{
 use bytes::Bytes;
 use skiff::{
     At, Batch, Builder, Checkpoint, Consistency, MachineError, Node, Opened, SnapshotWriter,
-    Snapshots, StateMachine, disk::inspect::inspect, storage::SnapshotMeta,
-    transport::MemoryNetwork,
+    Snapshots, StateMachine, storage::SnapshotMeta, transport::MemoryNetwork,
 };
+use skiff_wal::inspect::inspect;
 use tempfile::TempDir;
 
 use crate::common::eventually;

@@ -138,7 +138,7 @@ async fn only_stubs_have_a_newer_format() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
     let formats = || -> Vec<u8> {
-        let files = skiff::disk::inspect::inspect(host.dir()).unwrap().snapshot_files();
+        let files = skiff_wal::inspect::inspect(host.dir()).unwrap().snapshot_files();
         files.iter().map(|file| fs::read(file).unwrap()[12]).collect()
     };
     assert_eq!(formats(), [1, 2]);
@@ -186,7 +186,7 @@ async fn the_state_machine_of_another_member_is_refused() {
 async fn a_recovery_that_would_drop_entries_reports_an_engine_that_does_not_open() {
     let (host, node) = compacted().await;
     node.stop().await.unwrap();
-    let stub = skiff::disk::inspect::inspect(host.dir()).unwrap().snapshot_files().pop().unwrap();
+    let stub = skiff_wal::inspect::inspect(host.dir()).unwrap().snapshot_files().pop().unwrap();
     fs::remove_file(stub).unwrap();
     let plan = Recovery::new(host.dir()).plan().unwrap();
     assert_eq!(plan.last.index.0, 1, "the log does not continue the initial snapshot");

@@ -10,9 +10,9 @@ use std::{
 
 use skiff::{
     At, Builder, Checkpoint, MachineError, Node, SnapshotWriter, Snapshots, StateMachine,
-    disk::{DiskPersistence, disk::sim::SimDisk},
-    transport::MemoryNetwork,
+    disk::DiskPersistence, transport::MemoryNetwork,
 };
+use skiff_wal::disk::sim::SimDisk;
 
 const DISK_BYTES: usize = 32 << 20;
 

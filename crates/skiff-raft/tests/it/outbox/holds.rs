@@ -3,13 +3,9 @@
 use std::time::Duration;
 
 use skiff::{
-    Builder, Consistency, Cursor, Node, Role,
-    disk::{
-        DiskPersistence,
-        disk::{Disk, sim::SimDisk},
-    },
-    transport::MemoryNetwork,
+    Builder, Consistency, Cursor, Node, Role, disk::DiskPersistence, transport::MemoryNetwork,
 };
+use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use super::{
     LARGE, consume,

@@ -1,6 +1,7 @@
 //! The limits of emitted items.
 
-use skiff::{Emitted, Emitter, FeedError, Raw, disk::disk::sim::SimDisk};
+use skiff::{Emitted, Emitter, FeedError, Raw};
+use skiff_wal::disk::sim::SimDisk;
 
 use super::{Engine, Mailer, Subject, consume, start};
 use crate::common::soon;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use skiff::{
     At, Batch, Checkpoint, Emitter, Encoded, MachineError, Opened, SnapshotWriter, Snapshots,
     StateMachine,
-    disk::disk::{Disk, sim::SimDisk},
 };
+use skiff_wal::disk::{Disk, sim::SimDisk};
 
 use crate::common::Counter;
 

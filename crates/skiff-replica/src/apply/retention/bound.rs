@@ -17,8 +17,7 @@
 
 use crate::{context::Context, log_io::space_policy};
 
-/// The holds of the other groups on the node's host. Internal: it is not part of the API.
-#[doc(hidden)]
+/// The holds of the other groups on the node's host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OtherHolds {
     /// The groups that would free space by dropping their holds.

@@ -12,14 +12,25 @@ use crate::{
 };
 
 /// An entry that the engine must apply.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum Step {
     /// A command, which needs a response. It is encoded, so that it can be applied again after a
     /// rollback.
-    Command { encoded: Bytes, at: At },
+    Command {
+        /// The command.
+        encoded: Bytes,
+        /// The entry's position and time.
+        at: At,
+    },
     /// Needs no response.
-    Environment { environment: Environment, is_second_form: bool, at: At },
+    Environment {
+        /// The leader's wall clock and the members' lowest version.
+        environment: Environment,
+        /// Whether the entry has the form of feature level 7.
+        is_second_form: bool,
+        /// The entry's position and time.
+        at: At,
+    },
 }
 
 impl<M: StateMachine> Batch<'_, M> {

@@ -1,0 +1,22 @@
+//! What Skiff's other crates share with this one. It has no stable API.
+
+pub use skiff_replica::{
+    Environment, HoldChange, Lineage, RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry,
+    Sessions, StartError as ReplicaStartError, Step, check_machine,
+};
+pub use skiff_wal::{
+    backup::{BackupEncoder, BackupReader},
+    disk::{Disk, files::FileDisk},
+    portable,
+};
+
+pub use crate::{
+    applying_thread::on_applying_thread,
+    backup::publish::can_sync_directory,
+    client::moves::DrainedTargets,
+    driver::network::HeldRequest,
+    interrupt::Interrupt,
+    problem::{CertificateRole, Problem, UnreadyCause},
+    space_wait::SpaceWait,
+    telemetry::DURATION_BUCKETS,
+};
