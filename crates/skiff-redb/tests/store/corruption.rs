@@ -52,7 +52,9 @@ fn ask(store: &Applier<RedbKv>, query: Query) -> Outcome {
 fn write(store: &mut Applier<RedbKv>, command: fn(String) -> Command) -> Outcome {
     let commands = Vec::from_iter((0..KEYS).map(key).map(command));
     let mut responses = Vec::new();
-    store.apply(&entries(LAST + 1, &commands), &mut responses).map_err(|error| error.reason)?;
+    store
+        .apply(&entries(LAST + 1, &commands), &mut responses)
+        .map_err(|error| error.cause.reason)?;
     Ok(format!("{responses:?}").into())
 }
 

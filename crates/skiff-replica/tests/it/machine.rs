@@ -61,7 +61,7 @@ fn panic_reports_the_index_and_poisons_the_state_machine() {
     let entries = vec![command(1, 1), command(2, 666), command(3, 3)];
     let error = applier.apply(&apply(entries, &[(1, 1)]), &mut responses).expect_err("it panics");
     assert_eq!(error.index, Index(2));
-    assert!(error.reason.contains("no evil"), "{error}");
+    assert!(error.cause.reason.contains("no evil"), "{error}");
     assert!(responses.is_empty(), "nothing of a failed batch is answered");
     assert_eq!(applier.applied(), Index(0));
     let again = applier.apply(&apply(vec![command(1, 1)], &[]), &mut responses);
@@ -87,7 +87,7 @@ fn an_entry_of_an_unknown_kind_is_never_skipped() {
     let error = applier.apply(&apply(vec![command(1, 1), unknown], &[]), &mut Vec::new());
     let error = error.expect_err("it is not known");
     assert_eq!(error.index, Index(2));
-    assert!(error.reason.contains("77"), "{error}");
+    assert!(error.cause.reason.contains("77"), "{error}");
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn engine_that_omits_a_response_fails_the_apply() {
     let engine = Engine::<()> { forgets_to_answer: true, ..Engine::default() };
     let mut applier = Applier::new(engine);
     let error = applier.apply(&apply(vec![command(1, Byte(1))], &[(1, 1)]), &mut Vec::new());
-    assert!(error.expect_err("a caller waits").reason.contains("unanswered"));
+    assert!(error.expect_err("a caller waits").cause.reason.contains("unanswered"));
 }
 
 /// A remote state machine: each call to it carries as many commands as allowed.

@@ -160,7 +160,7 @@ fn an_older_program_restores_a_newer_ones_snapshot_until_the_migration() {
     log.environment(1);
     newer.apply(&log, 1);
     assert_eq!(newer.snapshot().unwrap().checkpoint.version, 1);
-    let error = older.try_apply(&log, 1).unwrap_err().reason;
+    let error = older.try_apply(&log, 1).unwrap_err().cause.reason;
     assert!(error.contains("version 1, but this program has 0"), "{error}");
 }
 
