@@ -94,7 +94,9 @@ fn flags_metrics_and_status_fields_are_kept() {
     let released = fs::read_to_string(fixture(release, "interface.txt")).unwrap();
     assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
     let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
-    assert!(missing.is_empty(), "removed or changed since {release}: {missing:#?}");
+    // The changelog gives the successor of each.
+    let removed = ["skiff serve --on-lost-data value mend"];
+    assert_eq!(missing, removed, "removed or changed since {release}");
 }
 
 async fn directories_open(release: &str, kind: Kind) {
