@@ -641,8 +641,9 @@ mutants! {
     EnvironmentLate("environment-late", Scenario("environment"), "environment", "",
         "The first commands of a term see an outdated wall clock."),
     /// A postponed checkpoint counts as finished.
-    PostponedCheckpointCounts("postponed-checkpoint-counts", Scenario("postponed-checkpoints"), "marks",
-        "", "After a crash, the entries that the state machine needs are already compacted."),
+    PostponedCheckpointCounts("postponed-checkpoint-counts", Scenario("postponed-checkpoints"),
+        "marks", "",
+        "After a crash, the entries that the state machine needs are already compacted."),
     /// A repeated removal looks only at the latest membership.
     RemovalUncommitted("removal-uncommitted", Scenario("retried-removal"), "members", "",
         "A removal succeeds although the next leader can still undo it."),
@@ -791,8 +792,8 @@ mutants! {
     UnfitSleepsLong("unfit-sleeps-long", Scenario("idle-full-disks"), "sleep", "",
         "Its recovery is reported minutes late."),
     /// A replica sleeps past the end of the period in which it withholds its priority.
-    SleeperWithholdsPriority("sleeper-withholds-priority", Scenario("idle-erratic-disks"), "liveness",
-        "", "The preferred leader takes over minutes late."),
+    SleeperWithholdsPriority("sleeper-withholds-priority", Scenario("idle-erratic-disks"),
+        "liveness", "", "The preferred leader takes over minutes late."),
     /// A follower obeys the same `Sleep` twice.
     RepeatedSleep("repeated-sleep", Scenario("idle-group"), "sleep", "",
         "A duplicate undoes a wake-up."),

@@ -145,7 +145,10 @@ fn a_lost_synced_position_is_reported_once() {
     for is_reported in [true, false] {
         let opened = open(&disk, SIZE);
         assert_eq!(Model::of(&opened), model);
-        let is_about_synced = |it: &Remark| matches!(it, Remark::UnverifiedEnd(text) if text.contains("SYNCED is missing"));
+        let is_about_synced = |remark: &Remark| match remark {
+            Remark::UnverifiedEnd(text) => text.contains("SYNCED is missing"),
+            _ => false,
+        };
         assert_eq!(opened.recovered.remarks.iter().any(is_about_synced), is_reported);
     }
 }
