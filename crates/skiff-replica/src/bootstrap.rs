@@ -27,7 +27,12 @@ use self::{
     rejoin::Lost,
 };
 use crate::{
-    context::Context, event::Event, local::Local, peers::Peer, status::Waiting, types::GENESIS,
+    context::Context,
+    event::{Event, Refusal},
+    local::Local,
+    peers::Peer,
+    status::Waiting,
+    types::GENESIS,
 };
 
 #[derive(Debug)]
@@ -87,6 +92,18 @@ impl Bootstrap {
 
     pub(crate) const fn close_peer_list(&mut self) {
         self.agreement.close();
+    }
+
+    /// Notes a peer that this new node has refused. If the peer belongs to a cluster, the node
+    /// must not create another one beside it.
+    pub(crate) fn peer_refused(&mut self, peer: &Peer, address: &str, reason: &Refusal) {
+        let Some(instance) = peer.instance() else { return };
+        self.agreement.remember(&Waiting::Admission {
+            name: peer.hello.name.clone(),
+            address: address.to_owned(),
+            instance,
+            reason: reason.to_string(),
+        });
     }
 
     pub(crate) fn waits(&self) -> &[Waiting] {

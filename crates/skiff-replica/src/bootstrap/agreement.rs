@@ -71,6 +71,15 @@ impl Agreement {
         self.is_closed = true;
     }
 
+    /// Remembers the member that `wait` is about, in place of any earlier one with its name or
+    /// address.
+    pub(super) fn remember(&mut self, wait: &Waiting) {
+        if let Waiting::Admission { name, address, .. } = wait {
+            self.met.retain(|met| !is_for(met, name, address));
+            self.met.push(wait.clone());
+        }
+    }
+
     pub(super) fn waits(&self) -> &[Waiting] {
         &self.waits
     }
@@ -172,10 +181,7 @@ impl Agreement {
             self.met.retain(|met| !is_for(met, &peer.hello.name, &links.address(link)));
         }
         for wait in waits.iter() {
-            if let Waiting::Admission { name, address, .. } = wait {
-                self.met.retain(|met| !is_for(met, name, address));
-                self.met.push(wait.clone());
-            }
+            self.remember(wait);
         }
         let away: Vec<_> = self.met.iter().filter(|met| !waits.contains(met)).cloned().collect();
         waits.extend(away);

@@ -93,7 +93,10 @@ pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
 
 /// Handles a request for admission that another member passed on.
 pub(crate) fn forwarded(new: &Newcomer, member: &mut Member, cx: &mut Context) {
+    // A member of 0.1.3 also passes on the request of a node that this release refuses.
+    let is_supported = new.feature_level >= cx.local.settings.min_peer_level;
     if member.raft.is_leader()
+        && is_supported
         && check_invitation(new, false, member.raft.membership(), &cx.local).is_ok()
     {
         // Only the member that is connected to the node could deliver a refusal.

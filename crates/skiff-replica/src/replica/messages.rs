@@ -467,6 +467,9 @@ impl Replica {
                 if let (Refusal::Removed { .. }, Some(member)) = (&reason, self.phase.member()) {
                     removal::remove_again(&peer, &mut member.raft, &self.cx);
                 }
+                if let (Refusal::OldRelease { .. }, Phase::New) = (&reason, &self.phase) {
+                    self.bootstrap.peer_refused(&peer, &address, &reason);
+                }
                 return self.reject(link, &address, reason);
             }
         }

@@ -2,11 +2,11 @@
 //! returned since the upgrade keeps its recorded feature level.
 
 use skiff_replica::{
-    CommandError, Event, HoldChange, LocalRequest, MIN_PEER_LEVEL, MemberChange, Refusal,
+    CommandError, Event, HoldChange, LocalRequest, MIN_PEER_LEVEL, MemberChange, Refusal, Waiting,
 };
 
 use crate::world::{
-    Answer, SECOND, Spec, TIMEOUT, World, old_cluster, refused, upgraded_without_c,
+    Answer, SECOND, Spec, TIMEOUT, World, followers, old_cluster, refused, upgraded_without_c,
 };
 
 fn add(world: &mut World, name: &str, by: i64) -> Answer {
@@ -56,6 +56,38 @@ fn an_old_node_cannot_join_although_the_level_in_use_allows_it() {
     let members = world.status(&leader).core.unwrap().membership;
     assert_eq!(members.level, 0);
     assert_eq!(members.nodes.len(), 3);
+}
+
+/// A follower of 0.1.3 accepts the old node, and passes its request on to the leader.
+#[test]
+fn an_old_node_cannot_join_through_a_follower_that_accepts_it() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let follower = followers(&world, &leader).remove(0);
+    world.crash(&follower);
+    world.spec(&follower).accepts_old_releases = true;
+    world.start(&follower);
+    world.run(SECOND);
+
+    world.add("d", Spec { level: Some(6), ..Spec::peers(&[&follower]) });
+    world.run(5 * SECOND);
+    assert_eq!(refusal(&world, &follower, 6), None);
+    assert_eq!(world.leader().as_ref(), Some(&leader));
+    assert_eq!(world.status(&leader).core.unwrap().membership.nodes.len(), 3);
+}
+
+/// The refused members prove that a cluster exists, although the peer list does not name them.
+#[test]
+fn an_empty_node_creates_no_cluster_beside_old_members() {
+    let mut world = old_cluster(6);
+    world.wipe("c");
+    *world.spec("c") = Spec::peers(&["c"]);
+    world.start("c");
+    world.run(10 * SECOND);
+    let status = world.status("c");
+    assert_eq!(status.instance, None);
+    let names_the_routes = |wait: &Waiting| wait.to_string().contains("upgrade through 0.1.3");
+    assert!(status.waiting_for.iter().any(names_the_routes), "{:?}", status.waiting_for);
 }
 
 #[test]

@@ -195,6 +195,14 @@ impl Trunk {
             }) if self.own_hello.get().is_some() => {
                 *lock(&self.host_hello) = Some(HostReply { hello, info });
             }
+            // A sender without a node ID is a host that is too old to use, not a standalone node.
+            // The hellos of its groups cause the refusal that says so.
+            Signal::Received(Envelope {
+                group: NO_CHANNEL,
+                from: NodeId(0),
+                body: Body::Hello(_),
+                ..
+            }) if self.own_hello.get().is_some() => {}
             Signal::Received(Envelope { group: NO_CHANNEL, body, .. }) => {
                 self.receive_outside_channels(body);
             }

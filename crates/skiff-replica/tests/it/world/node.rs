@@ -71,6 +71,8 @@ pub(crate) struct Spec {
     pub(crate) genesis_bytes: Option<usize>,
     /// The feature level of another release. An earlier one accepts peers of its own level.
     pub(crate) level: Option<u32>,
+    /// Whether the node accepts peers of every level, as 0.1.3 does.
+    pub(crate) accepts_old_releases: bool,
     /// The version of the state machine's data.
     pub(crate) version: u32,
     /// The number of entries between state comparisons.
@@ -298,6 +300,9 @@ impl Node {
         if let Some(level) = self.spec.level {
             settings.feature_level = level;
             settings.min_peer_level = settings.min_peer_level.min(level);
+        }
+        if self.spec.accepts_old_releases {
+            settings.min_peer_level = 0;
         }
         if self.spec.padded {
             settings.check = |_| Ok(());
