@@ -47,14 +47,16 @@ pub(crate) fn file_system(path: &Path) -> io::Result<String> {
 /// from starting.
 pub(crate) fn holds_lock(pid: u32, lock: &Path) -> bool {
     let Ok(file) = fs::metadata(lock) else { return false };
-    Locks::from_file("/proc/locks").is_ok_and(|locks| is_held(&locks, pid, file.ino()))
+    fs::read_to_string("/proc/locks").is_ok_and(|list| is_held(&list, pid, file.ino()))
 }
 
 /// Whether `pid` has an `flock` on the file with this inode. The list also has the processes that
 /// wait for a lock, but a node never waits for its lock.
-fn is_held(locks: &Locks, pid: u32, inode: u64) -> bool {
+fn is_held(list: &str, pid: u32, inode: u64) -> bool {
     let Ok(pid) = i32::try_from(pid) else { return false };
-    let mut flocks = locks.0.iter().filter(|lock| lock.lock_type == LockType::FLock);
+    // The parser rejects some lines about leases, which must not hide the other lines.
+    let locks = list.lines().flat_map(|line| Locks::from_read(line.as_bytes()));
+    let mut flocks = locks.flat_map(|locks| locks.0).filter(|it| it.lock_type == LockType::FLock);
     flocks.any(|lock| lock.pid == Some(pid) && lock.inode == inode)
 }
 
@@ -198,12 +200,12 @@ mod tests {
 
     #[test]
     fn held_lock_is_matched_by_pid_and_inode() {
-        let locks = |text: &str| Locks::from_read(text.as_bytes()).unwrap();
-        let held = locks("3: FLOCK  ADVISORY  WRITE 4259 00:2b:1234 0 EOF");
-        assert!(is_held(&held, 4259, 1234));
-        assert!(!is_held(&held, 4259, 12) && !is_held(&held, 425, 1234));
-        assert!(!is_held(&locks("3: POSIX  ADVISORY  WRITE 4259 00:2b:1234 0 EOF"), 4259, 1234));
-        assert!(!is_held(&locks(""), 0, 0));
+        let held = "2: -> LEASE  BREAKER   WRITE 123 <none>:0 0 EOF\n\
+                    3: FLOCK  ADVISORY  WRITE 4259 00:2b:1234 0 EOF";
+        assert!(is_held(held, 4259, 1234));
+        assert!(!is_held(held, 4259, 12) && !is_held(held, 425, 1234));
+        assert!(!is_held("3: POSIX  ADVISORY  WRITE 4259 00:2b:1234 0 EOF", 4259, 1234));
+        assert!(!is_held("", 0, 0));
     }
 
     #[test]
