@@ -127,7 +127,6 @@ pub enum StateName {
 
 /// A notable change in a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     /// The role changed.
     State(StateName),

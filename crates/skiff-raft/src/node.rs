@@ -437,7 +437,8 @@ impl<M: Snapshots> Node<M> {
     /// # Errors
     ///
     /// As [`command`](Self::command), or [`CommandError::Unsupported`] if the state machine has no
-    /// [digest](crate::StateMachine::digest) or a member's version does not support comparison.
+    /// [digest](crate::StateMachine::digest), or a member has been absent since an upgrade from a
+    /// release without comparison.
     pub async fn compare(&self) -> Result<Comparison, CommandError> {
         let bytes =
             self.admin_request(LocalRequest::Compare, self.options().command_timeout).await?;

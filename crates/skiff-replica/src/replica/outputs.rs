@@ -240,8 +240,6 @@ impl Replica {
             core::Event::SnapshotInstalled { position } => Event::SnapshotInstalled { position },
             core::Event::SlowDisk { write } => Event::SlowDisk { write },
             core::Event::LoadFailed { from } => Event::LoadFailed { from },
-            // The other events of the core are of no use to observers.
-            event => Event::Remark(format!("{event:?}")),
         })
     }
 }

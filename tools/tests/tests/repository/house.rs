@@ -199,7 +199,7 @@ fn files_have_no_import_cycles() {
     }
 }
 
-/// `Notice` is not exhaustive, so the compiler cannot tell that the simulator omits a variant.
+/// The compiler cannot tell that the simulator never constructs a variant.
 #[test]
 fn the_simulator_sends_every_notice() {
     let declaration =

@@ -268,7 +268,6 @@ fn event(event: &Event) -> String {
         Event::TransferDone { to } => format!("handed over to {to}"),
         Event::TransferAborted { to, why } => format!("not handed over to {to}: {why}"),
         Event::LoadFailed { from } => format!("cannot load from {from}"),
-        other => format!("{other:?}"),
     }
 }
 
