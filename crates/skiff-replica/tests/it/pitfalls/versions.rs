@@ -44,10 +44,10 @@ fn feature_waits_for_all_members() {
         let members = world.status("a").core.expect("it is a member").membership;
         members.nodes.values().filter(|node| node.level == FEATURE_LEVEL).count() == 3
     });
-    world.crash("b");
     let gone = MemberChange::Remove { name: "c".to_owned() };
     let call = world.call("a", LocalRequest::Change(gone), 10 * SECOND);
     assert!(matches!(world.wait(&call), Answer::Encoded(_)));
+    world.crash("b");
     // After these restarts, the leader has never received a message from `b`, which is down.
     for name in ["a", "d"] {
         world.crash(name);
