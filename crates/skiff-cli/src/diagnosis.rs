@@ -90,6 +90,9 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     if !findings.is_empty() && survey.statuses().next().is_none() {
         return findings;
     }
+    if let Some(finding) = versions::old_cluster(survey) {
+        return vec![finding];
+    }
     let mut own = survey.clone();
     match access::no_response(survey).or_else(|| instances::check(survey)) {
         // With two instances that serve clients, no result can be attributed to the right one.
@@ -107,6 +110,7 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     replication::diverged(&cluster, &mut findings);
     storage::check(&cluster, &mut findings);
     access::refusals(&cluster, &mut findings);
+    versions::old_members(survey, &mut findings);
     availability::absent_members(&cluster, &mut findings);
     links::check(&cluster, startup_ms, &mut findings);
     access::unchecked(&cluster, &mut findings);

@@ -124,7 +124,7 @@ impl<M> Client<M> {
     #[must_use]
     pub fn connection_errors(&self) -> Vec<ConnectionError> {
         let chosen = self.choice.as_ref().and_then(|choice| choice.cluster.get());
-        chosen.unwrap_or(&self.cluster).transport.connection_errors()
+        chosen.unwrap_or(&self.cluster).connection_errors()
     }
 
     /// Like [`new`](Self::new), with another transport.

@@ -89,6 +89,11 @@ pub(crate) async fn run(mut args: StatusArgs) -> Result<(), Failure> {
                  `skiff hosts --json` lists the groups",
             ));
         }
+        if survey.given.iter().all(|node| node.refusal == Some(Refusal::OldRelease)) {
+            return Err(Failure::failed(
+                "the nodes run a release before 0.1.3; query them with that release's program",
+            ));
+        }
         let reply =
             |node: SurveyedNode| -> Option<StatusReply> { Some((node.address, Ok(node.status?))) };
         survey.given.into_iter().filter_map(reply).collect()

@@ -34,10 +34,6 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
             problem,
             survey.remedy("name the nodes' cluster", command),
         )
-    } else if has(Refusal::OldRelease) {
-        let remedy = "until the nodes are upgraded, check them with the program of their release";
-        let command = Command::SameNodes("OLD_SKIFF doctor");
-        Finding::critical("no-response", problem, survey.remedy(remedy, command))
     } else if has(Refusal::Group) {
         let remedy = "start the group if it is stopped, give --group a group that these hosts \
                       run, or omit it for standalone nodes. To list the groups";

@@ -164,6 +164,38 @@ fn effects_are_reported_with_their_cause() {
     assert!(matches!(&found[..], [one] if one.problem.contains("no leader")), "{found:?}");
 }
 
+/// A survey of three nodes, of which these run a release that the program refuses.
+fn with_old_nodes(old: &[&str]) -> Survey {
+    let is_old = |name: &Value| old.iter().any(|old| name == old);
+    let mut survey = surveyed(|all| {
+        let peers = all.iter_mut().flat_map(|status| status["peers"].as_array_mut().unwrap());
+        peers.filter(|peer| is_old(&peer["id"])).for_each(|peer| peer["connected"] = json!(false));
+    });
+    for node in survey.nodes.iter_mut().filter(|node| old.contains(&node.address.as_str())) {
+        node.status = None;
+        node.refusal = Some(Refusal::OldRelease);
+    }
+    survey
+}
+
+#[test]
+fn an_old_majority_is_no_lost_quorum() {
+    for old in [&["a", "b"][..], &["a", "b", "c"]] {
+        let found = diagnose(&with_old_nodes(old));
+        let [finding] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((finding.code, finding.severity), ("old-release", Severity::Critical));
+        assert_eq!(finding.command, "OLD_SKIFF status --nodes a:1");
+    }
+}
+
+#[test]
+fn an_old_member_of_an_upgraded_cluster_needs_only_a_restart() {
+    let found = diagnose(&with_old_nodes(&["c"]));
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!((finding.code, finding.severity), ("old-release", Severity::Warning));
+    assert!(finding.remedy.starts_with("restart only `c`"), "{finding:?}");
+}
+
 #[test]
 fn each_condition_has_its_code() {
     assert_eq!(codes(|all| *all = healthy(&["a", "b"])), ["no-fault-tolerance"]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skiff::Status;
 
-use super::{Finding, cluster::Cluster, remedy::Command};
+use super::{Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, remedy::Command};
 use crate::output::text::names;
 
 /// Ordered from old to new.
@@ -14,6 +14,43 @@ struct Version<'a> {
     feature_level: Option<u32>,
     machine: Option<u32>,
     text: &'a str,
+}
+
+/// The nodes whose release is too old for this program, and for the nodes of its release.
+fn old_nodes(survey: &Survey) -> impl Iterator<Item = &SurveyedNode> {
+    survey.nodes.iter().filter(|node| node.refusal == Some(Refusal::OldRelease))
+}
+
+/// The finding if there are old nodes and no other node leads. The old nodes may well have a
+/// quorum, so nothing can be concluded from the others.
+pub(super) fn old_cluster(survey: &Survey) -> Option<Finding> {
+    let addresses: Vec<_> = old_nodes(survey).map(|node| node.address.as_str()).collect();
+    if addresses.is_empty() || survey.leader().is_some() {
+        return None;
+    }
+    let problem = format!(
+        "this program cannot check the cluster, because a release before 0.1.3 runs at {}. Nodes \
+         of this release cannot work with that release either",
+        addresses.join(", ")
+    );
+    let remedy = "upgrade through 0.1.3, one node at a time, or stop all nodes and start them with \
+                  this release. To see whether the old nodes serve, use their own program";
+    let command = Command::SameNodes("OLD_SKIFF status");
+    Some(Finding::critical("old-release", problem, survey.remedy(remedy, command)))
+}
+
+/// The old members of a cluster that a newer node leads.
+pub(super) fn old_members(survey: &Survey, findings: &mut Vec<Finding>) {
+    for node in old_nodes(survey) {
+        let name = node.name.as_ref().unwrap_or(&node.address);
+        let problem =
+            format!("`{name}` runs a release before 0.1.3, which this release cannot work with");
+        let remedy = format!(
+            "restart only `{name}`, with the leader's version of the program and the usual options"
+        );
+        let remedy = survey.remedy(remedy, Command::Serve(""));
+        findings.push(Finding::warning("old-release", problem, remedy).on(name));
+    }
 }
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {

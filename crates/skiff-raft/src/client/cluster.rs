@@ -25,7 +25,7 @@ use std::{
 
 use skiff_replica::{
     Outcome, Refused,
-    transport::{Ask, Transport, TransportError},
+    transport::{Ask, ConnectionError, Transport, TransportError},
 };
 use tokio::{
     sync::watch,
@@ -353,6 +353,13 @@ impl Cluster {
                 return Err(cause.unwrap_or(timeout));
             }
         }
+    }
+
+    /// The transport's failures to connect, and the nodes whose release is too old.
+    pub(super) fn connection_errors(&self) -> Vec<ConnectionError> {
+        let mut errors = self.transport.connection_errors();
+        errors.extend(lock(&self.links).values().filter_map(|link| link.old_release()));
+        errors
     }
 
     /// Whether this client is connected to the node that advertises `address`, or is about to be.

@@ -324,6 +324,15 @@ impl Link {
         self.ask(ask, deadline).await
     }
 
+    /// The failure to report if the transport has connected, but the node's release is too old.
+    pub(super) fn old_release(&self) -> Option<ConnectionError> {
+        let Node::OldRelease(reason) = &*self.state.node.borrow() else { return None };
+        let mut error = ConnectionError::default();
+        error.address.clone_from(&self.state.address);
+        error.reason.clone_from(reason);
+        Some(error)
+    }
+
     /// The error to report if the node belongs to another cluster or instance, if its release is too
     /// old, or if TLS fails.
     pub(super) fn refused(&self) -> Option<Refused> {

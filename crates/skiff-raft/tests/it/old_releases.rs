@@ -92,6 +92,11 @@ async fn a_client_sends_an_old_node_no_request() {
     assert_eq!(error.outcome(), Outcome::NotApplied);
     assert_names_both_routes(&error.to_string());
 
+    // With other nodes in the list, a request times out instead, and this gives the cause.
+    let causes = client.connection_errors();
+    assert_eq!(causes[0].address, "old");
+    assert_names_both_routes(&causes[0].reason);
+
     let error = client.status("old").await.unwrap_err();
     assert_eq!(error.code(), "ETOOOLD");
     assert_names_both_routes(&error.to_string());

@@ -53,6 +53,9 @@ fn leadership(survey: &Survey) -> Option<String> {
         Some(leader) => {
             format!("`{leader}` leads according to `{}`, but did not respond itself", newest.id)
         }
+        None if survey.nodes.iter().any(|node| node.refusal == Some(Refusal::OldRelease)) => {
+            "no leader among the nodes that responded, but an old node may lead".to_owned()
+        }
         None => "no leader among these nodes: writes are unavailable".to_owned(),
     })
 }
@@ -68,6 +71,9 @@ fn feature_level(survey: &Survey) -> Option<String> {
 fn no_status(survey: &Survey, node: &SurveyedNode) -> String {
     let address = &node.address;
     let error = node.error.as_deref().unwrap_or("no response");
+    if node.refusal == Some(Refusal::OldRelease) {
+        return error.to_owned();
+    }
     // These errors name the address already.
     let line = if matches!(node.refusal, Some(Refusal::Tls | Refusal::Group)) {
         error.to_owned()

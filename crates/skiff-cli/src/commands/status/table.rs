@@ -33,8 +33,11 @@ pub(super) fn table(survey: &Survey) -> Table {
             Some(status) => row(&node.address, status, survey.leader()).to_vec(),
             None => {
                 let name = node.name.clone().unwrap_or_else(|| "-".to_owned());
-                let state =
-                    if node.refusal == Some(Refusal::Group) { "no replica" } else { "no response" };
+                let state = match node.refusal {
+                    Some(Refusal::Group) => "no replica",
+                    Some(Refusal::OldRelease) => "old release",
+                    _ => "no response",
+                };
                 vec![node.address.clone(), name, state.to_owned()]
             }
         };
