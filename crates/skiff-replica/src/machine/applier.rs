@@ -294,7 +294,7 @@ impl<M: Snapshots> Applier<M> {
         self.apply_run(&apply.entries.iter().cloned().collect(), &apply.tokens, responses)
     }
 
-    /// Like [`apply`](Self::apply), for the parts of a [shared task](crate::Replica::next_shared_task).
+    /// Like [`apply`](Self::apply), for the parts of a [shared job](crate::Replica::next_shared_job).
     ///
     /// # Errors
     ///
@@ -455,7 +455,11 @@ impl<M: Snapshots> Applier<M> {
     }
 
     /// Like [`capture`](Self::capture), but truncates a state that is too large for one message.
-    pub(super) fn capture_prefix(
+    ///
+    /// # Errors
+    ///
+    /// As for `capture`.
+    pub fn capture_prefix(
         &self,
         guard: &dyn Fn(SnapshotWriter) -> SnapshotWriter,
     ) -> Result<Bytes, MachineError> {
