@@ -30,18 +30,21 @@ pub fn target(data: &[u8]) {
     while !source.is_empty() {
         corrupt(&disk, &mut source);
     }
+    // After corruption, a torn batch can supply the newest vote. That vote may never have been
+    // sent, since the entries written with it are missing.
+    let has_vote_since = |held: usize, hard_state: HardState| {
+        past[held..].iter().any(|state| state.hard_state == hard_state)
+    };
     if let Some(found) = directory::check(&disk) {
-        // After corruption, a torn batch can supply the newest vote. That vote may never have been
-        // sent, since the entries written with it are missing.
         let held = past
             .iter()
             .position(|state| (state.base, &state.entries) == (found.base, &found.entries));
-        let voted = past.iter().rposition(|state| state.hard_state == found.hard_state);
-        let existed = held.zip(voted).is_some_and(|(held, voted)| held <= voted);
+        let existed = held.is_some_and(|held| has_vote_since(held, found.hard_state));
         assert!(existed, "the log never had this state: {found:?}");
     } else if let Some((hard_state, last)) = directory::check_with_gaps(&disk) {
-        let existed = |state: &State| (state.hard_state, state.last()) == (hard_state, last);
-        assert!(past.iter().any(existed), "the log never ended with {last}, {hard_state:?}");
+        let held = past.iter().position(|state| state.last() == last);
+        let existed = held.is_some_and(|held| has_vote_since(held, hard_state));
+        assert!(existed, "the log never ended with {last}, {hard_state:?}");
     }
 }
 
