@@ -200,9 +200,11 @@ declare namespace Node {
     tls?: string | URL | TlsCredentials | false | null | undefined;
     /** The data directory. Selects the built-in transport and log. */
     dataDir?: string | null | undefined;
-    /** The addresses of the nodes to bootstrap with or join. */
+    /** Lets a node with `listen` run without `dataDir`, and so lose its data when it stops. */
+    inMemory?: boolean | null | undefined;
+    /** The addresses of the nodes to bootstrap with or join. A member admits the empty nodes that it lists. */
     peers?: string[] | null | undefined;
-    /** Creates a single-node cluster. */
+    /** Creates a single-node cluster, unless other peers are listed. */
     bootstrap?: boolean | null | undefined;
     /**
      * Never creates a cluster: a node without data waits for the existing one. Needs `listen` or
@@ -215,10 +217,10 @@ declare namespace Node {
      */
     rejoin?: boolean | null | undefined;
     /**
-     * With `invitation`, new nodes wait for `addVoter` or `addLearner`. Default: the policy that the
-     * cluster was created with, or else `open`.
+     * Which new nodes join without `addVoter` or `addLearner`: those that a member lists, all, or
+     * none. Default: the policy that the cluster was created with, or else `listed`.
      */
-    admission?: 'open' | 'invitation' | null | undefined;
+    admission?: 'listed' | 'open' | 'invitation' | null | undefined;
     /** Makes a follower forward commands to the leader instead of rejecting them. */
     forwardCommands?: boolean | null | undefined;
     /** Generates unique IDs. */
@@ -426,7 +428,7 @@ declare namespace Node {
     conflicts: string[];
     /** Why the node should receive no traffic even if it has a leader. */
     unready: string | null;
-    admission: 'open' | 'invitation';
+    admission: 'listed' | 'open' | 'invitation';
     /** Milliseconds without progress of the state machine, once they exceed `stallTimeout`. */
     stalled_ms: number | null;
     /** Set on a leader that cannot commit its entries. */

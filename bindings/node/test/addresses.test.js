@@ -25,7 +25,7 @@ test('an invalid address throws at once, with its option and cause', async (t) =
 });
 
 test('whitespace and repetitions are dropped', async (t) => {
-  const a = await ready(t, { listen: ` ${listen}\r`, bootstrap: true });
+  const a = await ready(t, { listen: ` ${listen}\r`, bootstrap: true, admission: 'open' });
   const b = await ready(t, { listen, peers: [` ${a.address}, ${a.address}\r\n`] });
   assert.deepStrictEqual(b.peers.map(({ id }) => id), [a.address]);
 });

@@ -198,7 +198,7 @@ test('a directory can switch to v8, and then refuses JSON', async (t) => {
 
 test('a mixed cluster takes plain commands, and refuses those that need v8', async (t) => {
   const shared = { listen: '127.0.0.1:0', forwardCommands: true, apply: echo };
-  const json = await ready(t, { ...shared, bootstrap: true });
+  const json = await ready(t, { ...shared, bootstrap: true, admission: 'open' });
   const v8 = await ready(t, { ...shared, peers: [json.address], encoding: 'v8' });
   assert.deepStrictEqual(await v8.command({ a: [1] }), { a: [1] });
   await assert.rejects(v8.command(new Set()), { code: 'EUPGRADE', outcome: 'not applied', message: /encoding: 'v8'/ });

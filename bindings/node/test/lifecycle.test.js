@@ -117,7 +117,7 @@ test('peers lists the other members as they join and leave', async (t) => {
   const lonely = start(t, { listen: '127.0.0.1:0', peers: ['127.0.0.1:0'] });
   assert.deepStrictEqual(lonely.peers, []);
   await lonely.stop();
-  const a = await ready(t, { id: 'a', bootstrap: true, listen: '127.0.0.1:0' });
+  const a = await ready(t, { id: 'a', bootstrap: true, admission: 'open', listen: '127.0.0.1:0' });
   const { peers } = a;
   const b = await ready(t, { id: 'b', listen: '127.0.0.1:0', peers: [a.address] });
   await eventually(() => peers.length > 0 && b.peers[0]?.name);

@@ -14,7 +14,7 @@ const addresses = require('./support/ports');
 
 test('a new member is ready under a leader that is no founder', async (t) => {
   const slow = { listen: '127.0.0.1:0', minElectionTimeout: 1500, maxElectionTimeout: 2000 };
-  const a = await ready(t, { id: 'a', bootstrap: true, ...slow });
+  const a = await ready(t, { id: 'a', bootstrap: true, admission: 'open', ...slow });
   const b = await ready(t, { id: 'b', peers: [a.address], ...slow });
   await eventually(() => b.role === 'follower');
   await eventually(() => a.transferLeadership('b').then(() => true, () => false));

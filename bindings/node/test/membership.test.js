@@ -24,7 +24,7 @@ const rejoin = async (t, { options }, code) => {
 };
 
 test('a removed node comes back with rejoin', async (t) => {
-  const a = await ready(t, { bootstrap: true, listen: '127.0.0.1:0', ...counter() });
+  const a = await ready(t, { bootstrap: true, admission: 'open', listen: '127.0.0.1:0', ...counter() });
   await a.command(1);
   const b = await ready(t, { dataDir: directory(), listen: '127.0.0.1:0', peers: [a.address], ...counter() });
   await eventually(async () => (await a.status()).voters === 2);
@@ -39,7 +39,7 @@ test('a removed node comes back with rejoin', async (t) => {
 
 test('a removed founder with bootstrap and rejoin starts no second cluster', async (t) => {
   const warnings = warningsOf(t, 'EOPTIONS');
-  const a = await single(t, { dataDir: directory(), listen: '127.0.0.1:0' });
+  const a = await single(t, { dataDir: directory(), listen: '127.0.0.1:0', admission: 'open' });
   await ready(t, { listen: '127.0.0.1:0', peers: [a.address] });
   await eventually(async () => (await a.status()).voters === 2);
   await leave(a);

@@ -37,7 +37,7 @@ const restored = async (t, file, options) => {
 };
 
 test('parts and locks survive a restart, a backup and a transfer to a new member', async (t) => {
-  const shared = { listen: '127.0.0.1:0', locks: true, snapshotAfter: 2 };
+  const shared = { listen: '127.0.0.1:0', locks: true, snapshotAfter: 2, admission: 'open' };
   const dataDir = directory();
   const first = await single(t, { ...shared, dataDir, ...list().options });
   // Enough for several chunks, and for a temporary file.
@@ -224,7 +224,7 @@ test('a cluster switches to parts node by node, and no comparison mistakes that 
 
   const hashed = (state) => ({ ...whole(state), digest: () => state.items });
   const lists = [list(hashed), list((state) => ({ ...hashed(state), snapshotParts: null })), list((state) => ({ ...whole(state), snapshot: null }))];
-  const a = await ready(t, { ...options, ...lists[0].options });
+  const a = await ready(t, { ...options, admission: 'open', ...lists[0].options });
   const join = (id, at) => ready(t, { id, listen: '127.0.0.1:0', peers: [a.address], learner: true, ...lists[at].options });
   const b = await join('b', 1);
   assert.deepStrictEqual(await itemsOf(b, lists[1]), ['old']);

@@ -11,7 +11,7 @@ const addresses = require('./support/ports');
 
 // No claim expires or is repeated during a test.
 const LONG = { ttl: 86_400_000 };
-const options = () => ({ listen: '127.0.0.1:0', locks: true, ...machine(0, (sum) => sum + 1) });
+const options = () => ({ listen: '127.0.0.1:0', admission: 'open', locks: true, ...machine(0, (sum) => sum + 1) });
 
 // The founder is the only voter, so nothing depends on the timing of an election.
 const withLearners = async (t, ids) => {

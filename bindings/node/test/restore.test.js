@@ -28,7 +28,8 @@ for (const [encoding, value] of [['json', { a: 1 }], ['v8', new Set([1n])]]) {
     assert.strictEqual((await Node.restore(file, target)).cluster, 'shop');
     const restored = await ready(t, { ...shared, ...target, ...list() });
     await restored.command('new');
-    const second = await ready(t, { ...shared, listen: '127.0.0.1:0', peers: [listen], ...list() });
+    const [address] = await addresses(1);
+    const [second] = await Promise.all([ready(t, { ...shared, listen: address, ...list() }), restored.addVoter(address)]);
     assert.deepStrictEqual(await contents(second), [value, 'new']);
   });
 }

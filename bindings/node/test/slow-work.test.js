@@ -52,7 +52,7 @@ const LEASE = '$| = 1; $SIG{IO} = sub { print 1 }; open F, "<", shift; fcntl F, 
 test('stop waits for a hung disk until the directory is free', { skip: process.platform !== 'linux' }, async (t) => {
   const shared = { ...machine(0, (sum, by) => sum + by), listen: '127.0.0.1:0' };
   const dataDir = directory();
-  const node = await single(t, { ...shared, dataDir, snapshotAfter: 8 });
+  const node = await single(t, { ...shared, dataDir, snapshotAfter: 8, admission: 'open' });
   while ((await node.status()).first < 4) await node.command(1);
   await node.snapshot();
   const file = path.join(dataDir, fs.readdirSync(dataDir).sort().findLast((name) => name.startsWith('snapshot-')));

@@ -84,7 +84,7 @@ test('a running cluster rotates its CA without a failed command', async (t) => {
 });
 
 test('a revocation list disconnects a node', async (t) => {
-  const founder = await ready(t, { tls: a, listen, bootstrap: true });
+  const founder = await ready(t, { tls: a, listen, bootstrap: true, admission: 'open' });
   await ready(t, { tls: b, listen, peers: [founder.address] });
   await eventually(async () => (await tlsOf(founder)).links.length > 0);
   const disconnected = heard(founder, 'disconnected');
@@ -95,7 +95,7 @@ test('a revocation list disconnects a node', async (t) => {
 });
 
 test('the mode accept admits a plaintext node until it is replaced by require', async (t) => {
-  const founder = await ready(t, { tls: { ...a, mode: 'accept' }, listen, bootstrap: true });
+  const founder = await ready(t, { tls: { ...a, mode: 'accept' }, listen, bootstrap: true, admission: 'open' });
   await ready(t, { cluster: 'orders', listen, peers: [founder.address] });
   await eventually(async () => (await tlsOf(founder)).links.some(({ certificate }) => certificate === null));
   await founder.replaceTls(a);

@@ -28,7 +28,7 @@ const clientOf = (t, node, options) => {
 
 // A leader and a learner.
 const pair = async (t, first, second) => {
-  const leader = await single(t, { id: 'a', ...first });
+  const leader = await single(t, { id: 'a', admission: 'open', ...first });
   const learner = await ready(t, { id: 'b', listen: '127.0.0.1:0', peers: [leader.address], learner: true, forwardCommands: true, ...second });
   return { leader, learner };
 };
@@ -311,7 +311,7 @@ const withBlockedLearner = async (leader, body) => {
 };
 
 test("a member's blocked event loop keeps no client from the leader", async (t) => {
-  const leader = await single(t, { id: 'a', ...program(1) });
+  const leader = await single(t, { id: 'a', admission: 'open', ...program(1) });
   await withBlockedLearner(leader, async (address) => {
     // The second client meets a member whose job for the first one is overdue.
     for (const command of ['first', 'second']) await clientOf(t, { address }).command(command);
@@ -320,7 +320,7 @@ test("a member's blocked event loop keeps no client from the leader", async (t) 
 });
 
 test('the only new member stops no old command while its event loop is blocked', async (t) => {
-  const leader = await single(t, { id: 'a', ...list() });
+  const leader = await single(t, { id: 'a', admission: 'open', ...list() });
   await withBlockedLearner(leader, async (address) => {
     const client = clientOf(t, leader, { peers: [leader.address, address] });
     await client.status(address);

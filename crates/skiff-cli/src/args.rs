@@ -182,7 +182,7 @@ A new node must already be running, with an empty directory, at the address that
   skiff serve --listen 127.0.0.1:7004 --data-dir n4 --wait
   skiff member add 127.0.0.1:7004
 
-A node whose --peers include a member joins by itself, unless admission is by invitation only.
+A node that a member has in its own --peers joins by itself, unless admission is by invitation only.
 
 Example:
   skiff member list

@@ -85,11 +85,13 @@ pub struct Options {
     pub advertise: Option<String>,
     /// Whether the node may listen on a non-loopback address without TLS. Default: `false`.
     pub insecure: bool,
-    /// The data directory. Without one or a custom persistence, data is kept in memory.
+    /// The data directory.
     pub data_dir: Option<PathBuf>,
+    /// See [`Builder::in_memory`](crate::Builder::in_memory).
+    pub in_memory: bool,
     /// The complete list of nodes to bootstrap with; `None` uses the peers passed to `join`.
     pub peers: Option<Vec<String>>,
-    /// Whether to bootstrap a single-node cluster.
+    /// Whether to bootstrap a single-node cluster, unless other peers are listed.
     pub bootstrap: bool,
     /// Whether a non-empty state machine may bootstrap a cluster.
     pub adopt_state: bool,

@@ -312,7 +312,7 @@ impl Startup {
         }
         if options.imported_state.is_some() {
             let mut source = Lineage::of(Lineage::IMPORT_SOURCE);
-            source.admission = options.admission.unwrap_or(Admission::Open);
+            source.admission = options.admission.unwrap_or_default();
             settings.instance_seed = source.restored(settings.instance_seed).0;
         }
         settings.lone = self.transport.is_none()

@@ -114,7 +114,7 @@ pub struct Status {
     /// Why the node should receive no traffic even if it has a leader: its files are gone, or it
     /// may belong to the wrong instance.
     pub unready: Option<String>,
-    /// `open` or `invitation`; see [`Admission`](crate::Admission).
+    /// `listed`, `open` or `invitation`; see [`Admission`](crate::Admission).
     pub admission: String,
     /// Milliseconds for which the state machine has made no progress, once that exceeds the
     /// [stall timeout](crate::Builder::stall_timeout).

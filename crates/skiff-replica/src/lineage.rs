@@ -10,6 +10,10 @@
 //! | 30 to 1 | [`TAG`] |
 //! | 0 | 1 if new members need an invitation |
 //!
+//! A cluster with the default admission policy starts with a purely random ID, so a tag without
+//! that bit marks a cluster that was created as open. A recovery or restore tags every ID, and so
+//! returns an open cluster to the default.
+//!
 //! The XOR of both halves is the instance's *family*. [`At::random`](crate::At::random) depends on
 //! the family alone, so a recovered instance replays its predecessor's log with the same results.
 //! A restored instance gets a new family, whose lower 32 bits are its predecessor's upper 32.
@@ -49,17 +53,24 @@ impl Lineage {
     /// Reads the properties of an instance.
     #[must_use]
     pub const fn of(InstanceId(id): InstanceId) -> Self {
-        let tagged = if id & TAG_MASK == TAG { id } else { 0 };
-        Self {
-            admission: if tagged & 1 == 1 { Admission::Invitation } else { Admission::Open },
-            generation: (tagged >> GENERATION_SHIFT) & GENERATION_MAX,
-            family: family(id),
-        }
+        let is_tagged = id & TAG_MASK == TAG;
+        let generation = if is_tagged { (id >> GENERATION_SHIFT) & GENERATION_MAX } else { 0 };
+        let admission = if is_tagged && id & 1 == 1 {
+            Admission::Invitation
+        } else if is_tagged && generation == 0 {
+            Admission::Open
+        } else {
+            Admission::Listed
+        };
+        Self { admission, generation, family: family(id) }
     }
 
     /// The ID of a new cluster with this admission policy.
     #[must_use]
     pub fn initial(admission: Admission, random: u128) -> InstanceId {
+        if admission == Admission::Listed {
+            return InstanceId(random);
+        }
         Self { admission, generation: 0, family: family(random) }.id(random)
     }
 
@@ -214,13 +225,16 @@ mod tests {
     }
 
     #[test]
-    fn the_admission_policy_is_inherited() {
-        assert_eq!(Lineage::of(InstanceId(RANDOM[0])).admission, Admission::Open);
-        for admission in [Admission::Open, Admission::Invitation] {
-            let mut id = Lineage::initial(admission, RANDOM[0]);
+    fn every_admission_policy_but_the_open_one_is_inherited() {
+        use Admission::{Invitation, Listed, Open};
+
+        assert_eq!(Lineage::of(InstanceId(RANDOM[0])).admission, Listed);
+        for (initial, inherited) in [(Listed, Listed), (Open, Listed), (Invitation, Invitation)] {
+            let mut id = Lineage::initial(initial, RANDOM[0]);
+            assert_eq!(Lineage::of(id).admission, initial);
             for _ in 0..40 {
                 id = Lineage::of(Lineage::of(id).recovered(RANDOM[1])).restored(RANDOM[0]);
-                assert_eq!(Lineage::of(id).admission, admission);
+                assert_eq!(Lineage::of(id).admission, inherited);
             }
         }
     }

@@ -4,8 +4,11 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Admission {
-    /// Any node that names a member as its peer joins by itself.
+    /// A node joins by itself if the peer list of a member names it, or if it replaces the member
+    /// at its address. Any other node needs an invitation.
     #[default]
+    Listed,
+    /// Any node that names a member as its peer joins by itself, even by mistake.
     Open,
     /// A node joins only when a membership change names its address. A current member that
     /// rejoins because its data is corrupt needs no invitation.
@@ -13,10 +16,11 @@ pub enum Admission {
 }
 
 impl Admission {
-    /// `open` or `invitation`.
+    /// `listed`, `open` or `invitation`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Listed => "listed",
             Self::Open => "open",
             Self::Invitation => "invitation",
         }

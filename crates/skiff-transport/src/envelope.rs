@@ -275,6 +275,9 @@ pub struct Newcomer {
     pub feature_level: u32,
     /// The ID that the node had before it lost its data; zero if unknown or if it had none.
     pub former: NodeId,
+    /// `true` if the sender has reached the node at an address of its own peer list, or at the
+    /// address of the member that the node would replace.
+    pub expected: bool,
 }
 
 /// The role that a fresh node requests in an existing cluster.

@@ -118,10 +118,10 @@ pub(crate) struct Serve {
     #[arg(long, conflicts_with_all = ["bootstrap", "dev"])]
     #[arg(help_heading = CLUSTER)]
     pub(crate) no_bootstrap: bool,
-    /// How new nodes join: `open` or `invitation`.
+    /// How new nodes join: `listed`, `open` or `invitation`.
     ///
     /// Set it on every member. Default: `invitation` for a cluster created by `skiff init`,
-    /// otherwise `open`.
+    /// otherwise `listed`.
     #[arg(long, value_enum, value_name = "POLICY", help_heading = CLUSTER)]
     pub(crate) admission: Option<Admission>,
     /// Create a single-node cluster in an empty directory; prefer `skiff init`.
@@ -363,7 +363,10 @@ impl From<OnLostData> for skiff::OnLostData {
 /// How new nodes join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Admission {
-    /// Any node that names a member in --peers joins by itself
+    /// A node joins by itself if a member's --peers names it, or if it replaces the member at its
+    /// address
+    Listed,
+    /// Any node that names a member in --peers joins by itself, even by mistake
     Open,
     /// Only through `skiff member add` or `skiff member replace`
     Invitation,
@@ -372,6 +375,7 @@ pub(crate) enum Admission {
 impl From<Admission> for skiff::Admission {
     fn from(admission: Admission) -> Self {
         match admission {
+            Admission::Listed => Self::Listed,
             Admission::Open => Self::Open,
             Admission::Invitation => Self::Invitation,
         }

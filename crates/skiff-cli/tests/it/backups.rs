@@ -186,7 +186,7 @@ fn a_node_is_admitted_to_a_log_that_was_compacted_by_policy() {
         let args = ["--id", name, "--listen", address, "--data-dir", path(&dir)];
         Server::start(&[&args[..], &["--snapshot-after", "50", "--log-keep", "5"], more].concat())
     };
-    let mut server = start("a", &first, &["--bootstrap"]);
+    let mut server = start("a", &first, &["--bootstrap", "--admission", "open"]);
     server.wait_for_line("leads");
     let client = client(&runtime, std::slice::from_ref(&first));
     let status = |address: &str| runtime.block_on(client.status(address)).unwrap();

@@ -128,7 +128,7 @@ async fn fill(client: &Client<Kv>, bytes: u64) {
 fn transfer(size: &Size) {
     let runtime = Runtime::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let mut leader = Node::new(&directory, "n0", size, &["--bootstrap"]);
+    let mut leader = Node::new(&directory, "n0", size, &["--bootstrap", "--admission", "open"]);
     if size.filled_within {
         leader.start()
     } else {

@@ -260,8 +260,8 @@ fn conflicts_and_requirements_hold_across_sources() {
     succeeded(&setup.check(&[("SKIFF_DEV", "false"), ("SKIFF_PEERS", " ")], &[]));
     succeeded(&setup.check(&[("SKIFF_BOOTSTRAP", "0")], &["--no-bootstrap"]));
     assert_refused(
-        &setup.check(&[("SKIFF_PEERS", "a:1")], &[]),
-        &["skiff.toml:2", "cannot be used with", "environment variable SKIFF_PEERS"],
+        &setup.check(&[("SKIFF_NO_BOOTSTRAP", "true")], &[]),
+        &["skiff.toml:2", "cannot be used with", "environment variable SKIFF_NO_BOOTSTRAP"],
     );
     assert_refused(&setup.check(&[], &["--dev"]), &["skiff.toml:1", "flag --dev"]);
     assert_refused(&setup.check(&[("SKIFF_WAIT", "maybe")], &[]), &["SKIFF_WAIT", "`maybe`"]);

@@ -13,10 +13,10 @@ use serde_json::Value;
 
 use crate::common::{self, Cluster, eventually, free_address, name, segments, skiff, such_that};
 
-/// One node that leads its own cluster.
+/// One node that leads its own cluster, which any node may join.
 fn lone() -> Cluster {
     let mut nodes = Cluster::of(1);
-    nodes.serve(0, &["--bootstrap"]);
+    nodes.serve(0, &["--bootstrap", "--admission", "open"]);
     nodes.server(0).wait_for_line("leads in term");
     nodes
 }

@@ -292,8 +292,8 @@ fn second_instance_on_wiped_initial_members_fails_status_and_readiness() {
     let http = free_address();
     let founders = cluster.addresses[..2].join(",");
     let start = |node: usize| {
-        let args = ["--peers", &founders, "--metrics", &http];
-        serve(&cluster.dir(node), &cluster.addresses[node], &args[..if node == 0 { 4 } else { 2 }])
+        let args = ["--peers", &founders, "--admission", "open", "--metrics", &http];
+        serve(&cluster.dir(node), &cluster.addresses[node], &args[..if node == 0 { 6 } else { 4 }])
     };
     let first = [0, 1].map(start);
     expect(&at(&founders, &["put", "k", "old"]), 0, "");

@@ -114,6 +114,8 @@ pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
         .start()
         .await
         .unwrap();
+    let client = skiff::Client::<Kv>::new("skiff", peers.iter().copied()).unwrap();
+    client.with_timeout(TIMEOUT).add_learner(address).await.unwrap();
     node.ready_within(TIMEOUT).await.unwrap();
     node
 }

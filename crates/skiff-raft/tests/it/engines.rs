@@ -303,6 +303,7 @@ async fn an_undecodable_command_stops_a_member_whose_engine_ignores_the_error() 
         let network = MemoryNetwork::new();
         let a = builder::<false>(&Arc::default()).transport(network.transport());
         let a = leader(&[a.start().await.unwrap()]).await;
+        a.join("b");
         let b = Node::builder().state_machine(Careless).id("b").peers(["a"]).learner();
         let b = b.transport(network.transport()).start().await.unwrap();
         soon("a member", b.ready()).await.unwrap();

@@ -171,6 +171,7 @@ async fn a_new_member_needs_one_snapshot_however_long_it_takes() {
         a.engine.data().padding = LARGE;
         let before = a.engine.copies();
         let second = b.builder().learner().peers(["a"]).start().await.unwrap();
+        first.join("b");
         for _ in 0..25 {
             add(&first, 1).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -194,6 +195,7 @@ async fn the_log_is_kept_while_a_new_member_loads_its_snapshot() {
     let gate = b.engine.gate.lock().await;
     let mut events = first.events();
     let second = b.builder().learner().peers(["a"]).start().await.unwrap();
+    first.join("b");
     while !matches!(soon("an event", events.next()).await.unwrap(), Event::SnapshotSent { .. }) {}
     for _ in 0..100 {
         add(&first, 1).await;

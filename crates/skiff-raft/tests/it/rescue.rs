@@ -192,6 +192,7 @@ async fn a_sole_voter_that_cannot_read_its_log_for_a_learner_keeps_its_writes() 
 
     let learner = Node::builder().state_machine(Counter::default()).id("b").learner();
     let learner = learner.transport(network.transport()).peers(["a"]).start().await.unwrap();
+    node.join("b");
     has_all_commands(&learner).await;
     node.stop().await.unwrap();
     has_all_commands(&builder().start().await.unwrap()).await;

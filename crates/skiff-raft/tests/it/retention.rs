@@ -44,6 +44,7 @@ async fn with_slow_learner(network: &MemoryNetwork) -> [Node<Blob>; 2] {
     leader.command("").await.unwrap();
     leader.snapshot().await.unwrap();
     let learner = node("b").learner().peers(["a"]).start().await.unwrap();
+    leader.join("b");
     until(&leader, |status| status.peers.iter().any(|peer| peer.transfer.is_some())).await;
     [leader, learner]
 }

@@ -4,6 +4,12 @@
 //! as a learner. Once that is committed, any member sends it the initial state. It then replicates
 //! like the others, and the leader promotes it. A node is admitted only at its own request or by an
 //! invitation that names its address.
+//!
+//! One wrong address in a peer list leads a new node to a foreign cluster, whose name is usually
+//! the same. By default, a request therefore counts only if the node is *expected*: a member has
+//! reached the node by dialling an address of its own peer list, or the address of the member that
+//! the node would replace. The name and address that a node advertises prove nothing, because
+//! separate networks reuse both.
 
 use skiff_core::{Change, Membership, Node, NodeId, Raft, quorum};
 use skiff_storage::InstanceId;
@@ -16,7 +22,7 @@ use crate::{
     event::Event,
     lineage::Lineage,
     local::{Local, SECOND},
-    peers::Links,
+    peers::{Dial, Links},
     policy::Admission,
     types::LinkId,
     view::{View, member_at, member_named},
@@ -61,19 +67,33 @@ pub(super) fn newcomer(link: LinkId, links: &Links) -> Option<Newcomer> {
         named: hello.named,
         feature_level: hello.feature_level,
         former: Some(hello.former).filter(|former| *former != peer.node).unwrap_or_default(),
+        expected: false,
     })
+}
+
+/// Whether this member has reached the node at an address of its peer list, or at the address of
+/// the member that the node would replace.
+fn is_expected(new: &Newcomer, members: &Membership, links: &Links) -> bool {
+    let leads_to_node = |dial: &Dial| {
+        let peer = dial.link.and_then(|link| links.peer(link));
+        peer.is_some_and(|peer| peer.node == new.node)
+    };
+    let old = predecessor(members, new).and_then(|id| members.nodes.get(&id));
+    let is_in_place = |dial: &&Dial| old.is_some_and(|old| old.address == dial.address);
+    links.listed().chain(links.dials().iter().filter(is_in_place)).any(leads_to_node)
 }
 
 /// Handles the hello of a new node that is not in the committed membership.
 ///
 /// Starts its admission, or tells the node why it must wait or stay out.
 pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
-    let Some(new) = newcomer(link, cx.links()).filter(|new| new.joins != Joins::Not) else {
+    let Some(mut new) = newcomer(link, cx.links()).filter(|new| new.joins != Joins::Not) else {
         return;
     };
     let raft = &member.raft;
     let peer = cx.links().peer(link);
     let members = raft.membership();
+    new.expected = is_expected(&new, members, cx.links());
     // A node that has lost its instance ID passes the handshake of any instance. Only a member's
     // name or address shows that it belongs to this one.
     let is_unknown = peer.is_some_and(|peer| peer.instance() == Some(InstanceId::UNKNOWN))
@@ -93,7 +113,8 @@ pub(crate) fn consider(link: LinkId, member: &mut Member, cx: &mut Context) {
 
 /// Handles a request for admission that another member passed on.
 pub(crate) fn forwarded(new: &Newcomer, member: &mut Member, cx: &mut Context) {
-    // A member of 0.1.3 also passes on the request of a node that this release refuses.
+    // A member of 0.1.3 also passes on the request of a node that this release refuses. It marks no
+    // node as expected, so only the leader's own connection to the node can admit it.
     let is_supported = new.feature_level >= cx.local.settings.min_peer_level;
     if member.raft.is_leader()
         && is_supported
@@ -138,6 +159,7 @@ fn check_invitation(
 ) -> Result<(), String> {
     let address = &new.address;
     let is_closed = policy(local) == Admission::Invitation;
+    let is_stranger = policy(local) == Admission::Listed && !new.expected;
     let group = local.settings.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         // A node that is admitted already, or that rejoins in place of its former self, needs no
@@ -150,6 +172,16 @@ fn check_invitation(
         )),
         None if is_closed => Err(format!(
             "the cluster admits members by invitation only: run `skiff member add {address}{group}`"
+        )),
+        Some(Node { name, address: old, .. }) if is_stranger => Err(format!(
+            "the node has the name or address of member `{name}`, but has not answered at {old}: if \
+             it is to take that member's place, run `skiff member replace {name} \
+             {address}{group}`; if it belongs to another cluster, correct its peer list (--peers)"
+        )),
+        None if is_stranger => Err(format!(
+            "the node has not answered at any address of this member's peer list: to admit it, run \
+             `skiff member add {address}{group}`, or list it on a member; if it belongs to another \
+             cluster, correct its peer list (--peers)"
         )),
         _ => Ok(()),
     }

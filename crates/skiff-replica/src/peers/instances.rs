@@ -84,6 +84,30 @@ impl Peers {
         current.map(|(conflict, _)| conflict.clone()).collect()
     }
 
+    /// The conflict with a rival instance, if there is one.
+    #[inline]
+    pub(crate) fn rival(&self, now: Instant) -> Option<&Conflict> {
+        let mut current = self.conflicts.0.values().filter(|(_, expiry)| now < *expiry);
+        current.find(|(conflict, _)| conflict.fails_readiness).map(|(conflict, _)| conflict)
+    }
+
+    /// Records that a node which created a cluster of one has found instance `theirs` at `address`
+    /// of its peer list. The list says that both nodes were meant to be one cluster.
+    pub(crate) fn listed_peer_is_apart(
+        &mut self,
+        address: &str,
+        theirs: InstanceId,
+        local: &mut Local,
+    ) {
+        let description = format!(
+            "this node has created instance {} alone, but its listed peer at {address} belongs to \
+             instance {theirs}, so they are two clusters with separate data",
+            local.instance()
+        );
+        let conflict = Conflict { instance: theirs, description, fails_readiness: true };
+        self.conflicts.record(conflict, local);
+    }
+
     /// Handles the rejected peer on `link`, which belongs to instance `theirs` and has the name or
     /// address of `member`. Returns whether that proves that this node is superseded. If not, it
     /// records a conflict, unless the peer's instance is the outdated one.

@@ -71,6 +71,20 @@ impl Replica {
         }
     }
 
+    /// Creates a cluster of one, unless the node has or had a cluster, may not create one, or lists
+    /// other nodes.
+    pub(super) fn bootstrap_requested(&mut self) {
+        if !matches!(self.phase, Phase::New) || !Bootstrap::is_allowed(&self.cx.local) {
+            return;
+        }
+        // The listed nodes may have the same options, or a cluster already. Only their agreement
+        // rules out a second cluster.
+        if self.cx.links().listed().any(|dial| !dial.is_own) {
+            return self.cx.local.emit(Event::Remark(BOOTSTRAP_WITH_PEERS.to_owned()));
+        }
+        self.bootstrap_alone();
+    }
+
     pub(super) fn bootstrap_alone(&mut self) {
         self.create_cluster(vec![(self.cx.local.id(), self.cx.local.as_member())]);
     }

@@ -177,6 +177,62 @@ fn a_non_member_neither_stops_a_node_nor_marks_its_data() {
     }
 }
 
+/// Three members with the default admission policy, which have restarted without their peer lists.
+fn three_that_list_nobody() -> World {
+    let mut world = World::of_three();
+    world.elect();
+    for name in ["a", "b", "c"] {
+        world.crash(name);
+        *world.spec(name) = Spec::default();
+        world.spec(name).settings.admission = None;
+        world.start(name);
+    }
+    world
+}
+
+#[test]
+fn by_default_a_node_joins_only_once_a_member_lists_it() {
+    let mut world = three_that_list_nobody();
+    let leader = world.elect();
+    world.add("d", Spec::peers(&["a", "b", "c"]));
+    world.run(20 * SECOND);
+    assert_eq!(members(&world, &leader), ["a", "b", "c"]);
+    assert!(waits(&world, "d").contains("skiff member add d:1"), "{}", waits(&world, "d"));
+
+    world.join(&followers(&world, &leader)[0], "d:1");
+    world.until("a voter", |world| world.status("d").voter);
+}
+
+#[test]
+fn by_default_only_a_node_at_a_members_address_replaces_that_member() {
+    let mut world = three_that_list_nobody();
+    let leader = world.elect();
+    let member = followers(&world, &leader).remove(0);
+    world.crash(&member);
+    world.add("x", Spec { name: Some(member.clone()), ..Spec::peers(&[&leader]) });
+    world.run(30 * SECOND);
+    let remedy = format!("skiff member replace {member} x:1");
+    assert!(waits(&world, "x").contains(&remedy), "{}", waits(&world, "x"));
+
+    world.crash("x");
+    world.wipe(&member);
+    world.spec(&member).peers = vec![format!("{leader}:1")];
+    world.start(&member);
+    world.run(30 * SECOND);
+    assert!(world.status(&member).voter);
+}
+
+#[test]
+fn a_new_member_answers_locally_only_once_it_has_caught_up() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let call = world.command(&leader, 7);
+    world.wait(&call);
+    world.add("d", Spec { machine: SECOND, ..Spec::peers(&["a"]) });
+    let read = world.call("d", LocalRequest::Read(Consistency::Local), 20 * SECOND);
+    assert!(matches!(world.wait(&read), Answer::Read(7, _)));
+}
+
 #[test]
 fn an_invitation_only_cluster_admits_invited_nodes_and_repairs_members() {
     let mut world = World::new();

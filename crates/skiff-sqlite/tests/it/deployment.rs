@@ -235,6 +235,7 @@ async fn a_step_that_is_corrected_in_place_is_refused_and_stops_a_new_member() {
     members.push(cluster.start(0).await);
 
     let new = cluster.builder::<CORRECTED>(3).start().await.unwrap();
+    members[0].join(&cluster.addresses[3]);
     assert_stops_as_diverged(&new).await;
     for member in &members {
         report(member, "d").await;

@@ -362,6 +362,7 @@ fn newcomer(part: Bytes) -> Result<Newcomer, WireError> {
         named: it.named,
         feature_level: it.feature_level,
         former: node_id(it.former),
+        expected: it.expected,
     })
 }
 

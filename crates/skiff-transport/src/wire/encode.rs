@@ -232,6 +232,7 @@ fn newcomer(newcomer: &Newcomer) -> pb::Newcomer {
         named: newcomer.named,
         feature_level: newcomer.feature_level,
         former: node(newcomer.former),
+        expected: newcomer.expected,
     }
 }
 

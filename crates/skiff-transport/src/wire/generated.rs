@@ -250,6 +250,10 @@ pub struct Newcomer {
     pub feature_level: u32,
     #[prost(message, optional, tag = "7")]
     pub former: ::core::option::Option<Id>,
+    /// True if the sender has reached the node at an address of its own peer list, or at the address
+    /// of the member that the node would replace.
+    #[prost(bool, tag = "8")]
+    pub expected: bool,
 }
 /// Tells a fresh node why it has not been admitted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -44,7 +44,7 @@ impl Change {
             (self, rejection),
             // An earlier attempt has removed the member.
             (Self::Remove(_), ChangeRejection::UnknownMember)
-            // With open admission, the new replica has joined by itself.
+            // A member lists the new replica, which has joined by itself.
             | (Self::AddLearner(_) | Self::Replace { .. }, ChangeRejection::AlreadyVoter)
         )
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::Serialize;
-use skiff::{Consistency, MemberRole, MemberStatus, Node, ReadError};
+use skiff::{Consistency, Node, ReadError};
 
 use super::{
     args::Bench,
@@ -68,24 +68,19 @@ pub(super) async fn measure(args: &Bench) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts one node, which the others join, so that the system can choose all ports.
+/// Starts one node, which invites the others, so that the system can choose all ports.
 async fn start() -> Result<Vec<Node<Counter>>, Failure> {
     let mut nodes: Vec<Node<Counter>> = Vec::new();
     for name in NAMES {
         let builder = Node::builder().state_machine(Counter::default()).id(name);
-        let builder = builder.listen("127.0.0.1:0").lease_reads(MAX_CLOCK_DRIFT);
-        let builder = match nodes.first() {
-            Some(first) => builder.peers(first.address()),
-            None => builder.bootstrap(),
-        };
+        let builder = builder.listen("127.0.0.1:0").in_memory().lease_reads(MAX_CLOCK_DRIFT);
+        let builder = if nodes.is_empty() { builder.bootstrap() } else { builder };
         let node = builder.start().await.map_err(Failure::start)?;
+        if let Some((first, address)) = nodes.first().zip(node.address()) {
+            first.add_voter(address).await.map_err(Failure::failed)?;
+        }
         node.ready().await.map_err(Failure::failed)?;
         nodes.push(node);
-    }
-    // A node is ready before it becomes a voter, but the measurement is for three voters.
-    let is_voter = |member: &MemberStatus| member.role() == MemberRole::Voter;
-    while !leader(&nodes).await?.status().await.members.iter().all(is_voter) {
-        tokio::time::sleep(TURN).await;
     }
     Ok(nodes)
 }

@@ -89,9 +89,17 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Keeps all data in memory, so that the cluster loses it once a majority has restarted. That is
+    /// the default only for a node that does not [listen](Self::listen).
+    pub const fn in_memory(mut self) -> Self {
+        self.options.in_memory = true;
+        self
+    }
+
     /// The complete list of nodes to bootstrap the cluster with. It may include this node's
     /// address. All of them must be running at the same time once; after that a majority is enough.
-    /// A list of only this node creates a cluster of one.
+    /// A list of only this node creates a cluster of one. On a member, the list
+    /// [admits](Admission::Listed) the empty nodes that it names.
     pub fn peers<P: Into<String>>(mut self, peers: impl IntoIterator<Item = P>) -> Self {
         self.options.peers = Some(peers.into_iter().map(Into::into).collect());
         self
@@ -104,9 +112,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Whether new nodes need an invitation ([`Node::add_voter`](crate::Node::add_voter) and its siblings). Set it on every
-    /// member. Default: as the cluster was created, which is [`Admission::Invitation`] for
-    /// [`init`](Self::init) and [`Admission::Open`] otherwise.
+    /// Which new nodes need an invitation, such as [`Node::add_voter`](crate::Node::add_voter). Set
+    /// it on every member. Default: as the cluster was created, which is [`Admission::Invitation`]
+    /// for [`init`](Self::init) and [`Admission::Listed`] otherwise.
     pub const fn admission(mut self, admission: Admission) -> Self {
         self.options.admission = Some(admission);
         self

@@ -304,6 +304,7 @@ async fn a_learner_without_space_for_its_copy_is_promoted_once_it_has_some() {
     // The log fits, but the copy does not.
     disk.limit(Some(1 << 20));
     let new = cluster.builder("b", &disk).peers(["a"]).start().await.unwrap();
+    cluster.members[0].node.join("b");
     until(&new, |status| status.conditions.iter().any(|it| it.code == "feed-hold-copying")).await;
     tokio::time::sleep(BEYOND_STALL).await;
     assert_eq!(new.role(), Role::Learner);
@@ -325,6 +326,7 @@ async fn read_errors_at_a_restart_keep_the_only_copy_and_delay_a_promotion() {
     cluster.restart(0).await;
 
     let new = cluster.builder("c", &SimDisk::new()).peers(["b"]).start().await.unwrap();
+    cluster.members[0].node.join("c");
     tokio::time::sleep(BEYOND_STALL).await;
     assert_eq!(copies(&disk), names);
     assert_eq!(new.role(), Role::Learner);

@@ -9,8 +9,9 @@ use std::{
 use bytes::Bytes;
 use skiff_core::{Config, Index, LoadError, NodeId, Write};
 use skiff_replica::{
-    Applier, Apply, Encoded, Event, Incoming, Input, Instant, Job, LinkId, NotKept, Outcome,
-    Refused, Replica, ReplicaError, Settings, Snapshots, Standing, Start, Token, is_remote,
+    Admission, Applier, Apply, Encoded, Event, Incoming, Input, Instant, Job, LinkId, NotKept,
+    Outcome, Refused, Replica, ReplicaError, Settings, Snapshots, Standing, Start, Token,
+    is_remote,
 };
 use skiff_storage::{
     Done as WriteDone, MemoryPersistence, OnLostData, Opening, Persistence, Recovered, Remark,
@@ -85,13 +86,15 @@ pub(crate) struct Spec {
     pub(crate) settings: BaseSettings,
 }
 
-/// The default settings for a `Counter`, without the values that are drawn at each start.
+/// The default settings for a `Counter`, without the values that are drawn at each start. Admission
+/// is open, so that a test can add a node by starting it.
 #[derive(Clone, Debug)]
 pub(crate) struct BaseSettings(Settings);
 
 impl Default for BaseSettings {
     fn default() -> Self {
-        Self(Settings::new::<Counter>(Config::new(NodeId::default()), 0, 0))
+        let settings = Settings::new::<Counter>(Config::new(NodeId::default()), 0, 0);
+        Self(Settings { admission: Some(Admission::Open), ..settings })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Derives a node's identities and settings from the plan, and opens its log and its replica.
 
 use skiff_replica::{
-    CommandClass, InstanceId, Instant, Replica, Start,
+    Admission, CommandClass, InstanceId, Instant, Replica, Start,
     core::NodeId,
     storage::{OnLostData, Opening, StoreError},
 };
@@ -9,7 +9,7 @@ use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
 
 use crate::{
     erased::AnyWorkload,
-    plan::{Feature, NodeSettings, SimPlan},
+    plan::{Action, Fault, Feature, NodeSettings, SimPlan},
     random::{mix, wide},
 };
 
@@ -61,6 +61,12 @@ impl Launcher<'_> {
         settings.address.clone_from(&self.address);
         settings.named = true;
         settings.has_peers = self.plan.node_count() > 1;
+        // The running members do not list the new address of a node that has moved, so by default
+        // that node could not rejoin.
+        let is_move = |action| matches!(action, Action::Fault(Fault::Move { .. }));
+        if self.plan.actions.iter().any(|(_, action)| is_move(*action)) {
+            settings.admission = Some(Admission::Open);
+        }
         // A learner may not replace a voter, so a node that lost its data returns as a voter.
         settings.learner = knobs.learner == Some(self.node) && self.wipes == 0;
         settings.forward = knobs.forward;

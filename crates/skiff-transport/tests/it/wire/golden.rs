@@ -235,6 +235,7 @@ fn newcomer(former: NodeId) -> Envelope {
         named: true,
         feature_level: 0,
         former,
+        expected: false,
     })))
 }
 

@@ -236,15 +236,9 @@ fn any_admission() -> BoxedStrategy<Admission> {
 }
 
 fn any_newcomer() -> BoxedStrategy<Newcomer> {
-    (node_id(), text(), text(), joins(), any::<(bool, u32)>(), node_id())
-        .prop_map(|(node, name, address, joins, (named, feature_level), former)| Newcomer {
-            node,
-            name,
-            address,
-            joins,
-            named,
-            feature_level,
-            former,
+    (node_id(), text(), text(), joins(), any::<(bool, u32, bool)>(), node_id())
+        .prop_map(|(node, name, address, joins, (named, feature_level, expected), former)| {
+            Newcomer { node, name, address, joins, named, feature_level, former, expected }
         })
         .boxed()
 }
