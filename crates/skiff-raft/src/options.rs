@@ -286,9 +286,21 @@ pub enum OptionsError {
     /// Two options are mutually exclusive.
     #[error("{0} and {1} cannot both be set")]
     Both(&'static str, &'static str),
+    /// A node that listens on the network has no storage, and has not asked for memory.
+    #[error(
+        "a node with `listen` would lose its acknowledged commands at a restart without a data \
+         directory: add `.data_dir(path)`, or `.in_memory()` if the data is disposable"
+    )]
+    ListenWithoutStorage,
     /// [`init`](crate::Builder::init) was called on a node that keeps its data in memory.
     #[error("`init` stores the new cluster, so it needs `data_dir` or `persistence`")]
     InitWithoutStorage,
+    /// [`init`](crate::Builder::init) was called on a node that lists this other peer.
+    #[error(
+        "`init` creates a cluster of this node alone, but `peers` lists {0}, which could create \
+         another: omit `peers` for `init`, or omit `init` so that the peers create one cluster"
+    )]
+    InitWithPeers(String),
     /// [`snapshots_on_demand`](crate::Builder::snapshots_on_demand) was set for a state machine
     /// that makes no checkpoints.
     #[error(
@@ -462,6 +474,13 @@ impl Options {
             *peers = parsed;
         }
         Ok(())
+    }
+
+    /// The first peer that is not this node. Without `listen`, a node's address is its name.
+    pub(crate) fn other_peer(&self) -> Option<&str> {
+        let own = [&self.listen, &self.advertise, &self.id].map(Option::as_deref);
+        let mut peers = self.peers.iter().flatten().map(String::as_str);
+        peers.find(|peer| !own.contains(&Some(peer)))
     }
 
     /// Checks the names that a node without data would store.

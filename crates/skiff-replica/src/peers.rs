@@ -132,13 +132,11 @@ impl Peers {
     }
 
     pub(crate) fn deadline(&self, is_asleep: bool) -> Option<Instant> {
-        let periodic = if is_asleep {
-            // No other timer would advance the clock, so the conflict would outlast its expiry.
-            self.conflicts.next_expiry()
-        } else {
-            self.links.open().next().map(|_| self.next_hello_at)
-        };
-        periodic.into_iter().chain(self.links.deadline()).chain(self.siblings.deadline()).min()
+        let hello = self.links.open().next().filter(|_| !is_asleep).map(|_| self.next_hello_at);
+        // Without another timer to advance the clock, a conflict would outlast its expiry.
+        let all =
+            [hello, self.conflicts.next_expiry(), self.links.deadline(), self.siblings.deadline()];
+        all.into_iter().flatten().min()
     }
 
     /// Closes connections that timed out, and redials addresses that are due.

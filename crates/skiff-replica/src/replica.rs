@@ -411,6 +411,13 @@ impl Replica {
         member.current_at()
     }
 
+    /// Whether the node refuses commands and reads, because it knows of a rival instance.
+    #[must_use]
+    #[inline]
+    pub fn has_rival(&self) -> bool {
+        self.cx.peers.rival(self.cx.local.now).is_some()
+    }
+
     /// Whether the node is repairing a corrupt log.
     #[must_use]
     pub const fn is_repairing(&self) -> bool {

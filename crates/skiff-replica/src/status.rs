@@ -253,7 +253,7 @@ pub struct Conflict {
     pub instance: InstanceId,
     /// Names both instances and the contested member.
     pub description: String,
-    /// Whether this node should receive no traffic, because clients may mean the other instance.
+    /// Whether this node refuses commands and reads, because clients may mean the other instance.
     pub fails_readiness: bool,
 }
 

@@ -5,10 +5,13 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::SeqCst},
+    atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
 };
 
-use skiff_replica::{Index, Instant, Replica, Term, core::Lease};
+use skiff_replica::{
+    Index, Instant, Replica, Term,
+    core::{Lease, Raft},
+};
 use tokio::sync::watch;
 
 use super::applied::AppliedLog;
@@ -23,9 +26,15 @@ pub(crate) struct ReadPermits {
     lease_index: AtomicU64,
     /// See [`Replica::current_at`]; zero for never.
     current_at: AtomicU64,
+    has_rival: AtomicBool,
 }
 
 impl ReadPermits {
+    /// See [`Replica::has_rival`]. No read may then skip the driver.
+    pub(crate) fn has_rival(&self) -> bool {
+        self.has_rival.load(SeqCst)
+    }
+
     /// The index to apply before a lease read, if this node holds a lease now.
     pub(crate) fn lease(&self) -> Option<Index> {
         // The index is stored first and loaded last, so it is at least as new as the lease.
@@ -45,7 +54,9 @@ impl ReadPermits {
 struct Facts {
     lease: Option<Lease>,
     current_at: Option<Instant>,
-    /// The term, once this leader's state machine has caught up.
+    has_rival: bool,
+    /// The term, once this leader's state machine has caught up. A rival instance has a leader too,
+    /// so no leader task runs beside one.
     leads: Option<Term>,
     /// The first index in the log.
     first: Index,
@@ -63,7 +74,9 @@ pub(crate) struct Publisher {
 impl Publisher {
     pub(crate) fn new(clock: Clock, applied: Arc<AppliedLog>) -> Self {
         let [lease_until, lease_index, current_at] = Default::default();
-        let permits = Arc::new(ReadPermits { clock, lease_until, lease_index, current_at });
+        let has_rival = AtomicBool::new(false);
+        let permits =
+            Arc::new(ReadPermits { clock, lease_until, lease_index, current_at, has_rival });
         Self { published: Facts::default(), permits, leadership: watch::Sender::new(None), applied }
     }
 
@@ -88,10 +101,12 @@ impl Publisher {
     #[inline]
     pub(crate) fn publish(&mut self, replica: &Replica) {
         let raft = replica.raft();
+        let has_rival = replica.has_rival();
         let facts = Facts {
             lease: raft.and_then(|raft| raft.lease()),
             current_at: replica.current_at(),
-            leads: raft.filter(|raft| raft.is_caught_up_leader()).map(|raft| raft.term()),
+            has_rival,
+            leads: raft.filter(|raft| raft.is_caught_up_leader() && !has_rival).map(Raft::term),
             first: raft.map_or(self.published.first, |raft| raft.base().index.next()),
             expected_from: replica.feed_expected_from(),
         };
@@ -121,6 +136,7 @@ impl Publisher {
         }
         self.permits.lease_until.store(facts.lease.map_or(0, |lease| lease.until.0), SeqCst);
         self.permits.current_at.store(facts.current_at.unwrap_or_default().0, SeqCst);
+        self.permits.has_rival.store(facts.has_rival, SeqCst);
         if facts.leads != self.published.leads {
             self.leadership.send_replace(facts.leads);
         }

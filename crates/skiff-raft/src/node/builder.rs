@@ -237,14 +237,18 @@ impl<M: Snapshots> Builder<M> {
     ///
     /// # Errors
     ///
-    /// [`StartError::AlreadyInitialised`] if the storage holds a cluster's data; otherwise as
+    /// [`StartError::AlreadyInitialised`] if the storage holds a cluster's data, and
+    /// [`OptionsError::InitWithPeers`] if the node lists other [peers](Self::peers). Otherwise as
     /// [`start`](Self::start).
     pub async fn init(self) -> Result<InstanceId, StartError> {
-        let has_journal = self.group.as_ref().is_some_and(|group| group.host.journal().is_some());
-        if self.persistence.is_none() && self.options.data_dir.is_none() && !has_journal {
+        if !self.has_storage() {
             return Err(OptionsError::InitWithoutStorage.into());
         }
-        let node = Node::<M>::new(self.build()?.into_startup().for_init().start().await?);
+        let idle = self.build()?;
+        if let Some(peer) = idle.options().other_peer() {
+            return Err(OptionsError::InitWithPeers(peer.to_owned()).into());
+        }
+        let node = Node::<M>::new(idle.into_startup().for_init().start().await?);
         let failed = |error| StartError::Init(Box::new(error));
         node.ready().await.map_err(failed)?;
         let instance = node.status().await.instance_id();

@@ -11,8 +11,14 @@
 //!
 //! A node that bootstrapped alone, is still alone and may bootstrap stops when a larger cluster
 //! lists it as a member. Any other node keeps running, and reports the conflict until twenty
-//! maximum election timeouts after the last contact. The conflict fails its readiness if an
-//! instance at least as large as its own lists its address.
+//! maximum election timeouts after the last contact.
+//!
+//! The other instance is a *rival* if clients may mean it when they reach this node. The node then
+//! fails its readiness, and refuses commands and reads. That holds for:
+//!
+//! - an instance at least as large as this one, which lists this node's address;
+//! - an instance at an address of the peer list, if this node bootstrapped alone and is still alone;
+//! - a sibling (see `siblings`).
 
 use std::collections::BTreeMap;
 
@@ -179,7 +185,7 @@ impl Peers {
         link: LinkId,
         shown: &Genesis,
         members: &Membership,
-        bootstrapped_alone: bool,
+        is_new_cluster: bool,
         local: &mut Local,
     ) -> Result<(), ReplicaError> {
         let ours = local.instance();
@@ -207,7 +213,6 @@ impl Peers {
         let is_claimed = has_address || matches!(link, LinkId::Dialled(_));
         // Such a node was probably a member that lost its directory and bootstrapped again. A
         // cluster that has grown, or was recovered or restored, is only warned.
-        let is_new_cluster = size == 1 && bootstrapped_alone && Lineage::of(ours).is_initial();
         if is_claimed && is_new_cluster && their_size > 1 && !local.settings.forbid_bootstrap {
             let name = local.identity.name.clone();
             return Err(ReplicaError::SecondInstance { name, ours, theirs, peer });

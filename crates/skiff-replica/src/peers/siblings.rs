@@ -11,7 +11,7 @@
 //! The restore or recovery records the *former members*. A node that has a former member's name and
 //! address *probes* the addresses of the others: it connects, reads the hello, and disconnects. It
 //! introduces itself as a client, so that a new node there does not take it for a cluster to join.
-//! A node that finds a sibling fails its readiness until that sibling has stopped.
+//! A node that finds a sibling refuses commands and reads until that sibling has stopped.
 //!
 //! A copy for tests has a sibling's lineage too, and any node can claim a name. So a sibling counts
 //! only if this node has dialled it, at the address that it advertises, and if both have the names
@@ -24,8 +24,8 @@
 //!
 //! # An example
 //!
-//! A backup of `a`, `b` and `c` is restored on `a` and on `b`. Each finds the other, and both are
-//! unready. The operator starts `b` on an empty directory, and the conflict on `a` expires. Once `b`
+//! A backup of `a`, `b` and `c` is restored on `a` and on `b`. Each finds the other, and both
+//! refuse requests. The operator starts `b` on an empty directory, and the conflict on `a` expires. Once `b`
 //! and `c` are added, `a` stops probing.
 
 use skiff_core::{Instant, Membership, Node};

@@ -17,7 +17,6 @@ use skiff_core::{self as core, Fault, Raft};
 
 use super::{Phase, Replica};
 use crate::{
-    bootstrap::Bootstrap,
     error::ReplicaError,
     input::Input,
     membership::replacement,
@@ -48,13 +47,7 @@ impl Replica {
                 self.bootstrap.close_peer_list();
                 self.peer_list.schedule(&cx.local);
             }
-            Input::Bootstrap => {
-                // The request is ignored if bootstrapping is forbidden, or if the node has or had a
-                // cluster.
-                if matches!(self.phase, Phase::New) && Bootstrap::is_allowed(&cx.local) {
-                    self.bootstrap_alone();
-                }
-            }
+            Input::Bootstrap => self.bootstrap_requested(),
             Input::Signal { link, signal } => self.signal(link, signal)?,
             Input::ConnectFailed { link, reason } => {
                 cx.peers.connect_failed(link, reason, &mut cx.local)

@@ -26,13 +26,14 @@ use super::{
 use crate::{
     apply::{Difference, Member},
     bootstrap::{
-        Joining, Started,
+        Bootstrap, Joining, Started,
         restart::{self, Resumed},
     },
     error::{Refused, ReplicaError, StartError},
     event::Event,
     input::Input,
     job::Job,
+    lineage::Lineage,
     log_io::store_failed,
     membership::{Roster, changes, shutdown::Shutdown},
     peers::supersession,
@@ -44,6 +45,9 @@ use crate::{
 };
 
 const JOINS_BY_GENESIS: &str = "this node joins with the cluster's initial snapshot instead";
+const BOOTSTRAP_WITH_PEERS: &str = "the option `bootstrap` has no effect, because this node lists \
+     other peers: it joins their cluster, or creates one with all of them. For a cluster of one, \
+     remove the peer list (--peers)";
 
 impl Replica {
     /// The one place where the phase changes. Returns the previous phase.
@@ -111,6 +115,12 @@ impl Replica {
             _ => None,
         };
         founders.is_some_and(|founders| founders.members().eq([self.cx.local.id()]))
+    }
+
+    /// Whether this node created its cluster alone and from nothing, and is still its only member.
+    pub(super) fn is_new_cluster_of_one(&self) -> bool {
+        let is_alone = self.phase.view().members.is_some_and(|members| members.nodes.len() == 1);
+        is_alone && self.bootstrapped_alone() && Lineage::of(self.cx.local.instance()).is_initial()
     }
 
     /// A snapshot from a peer is durable and verified.

@@ -424,6 +424,9 @@ impl Replica {
                 if is_listed && contested.is_none() {
                     self.cx.peers.check_for_sibling(&address, &peer.hello, &mut self.cx.local);
                 }
+                if is_listed && is_member && self.is_new_cluster_of_one() {
+                    self.cx.peers.listed_peer_is_apart(&address, theirs, &mut self.cx.local);
+                }
                 // Each side shows its membership if the other contests one of its members, so that
                 // the other can find out whether it was bootstrapped by mistake. The link lingers
                 // even if this node has nothing to show, since the peer may have. A peer that is no
@@ -514,7 +517,7 @@ impl Replica {
     /// Handles the membership that a node of another instance has sent. Fails if it shows that this
     /// node bootstrapped by mistake.
     fn other_instance_shown(&mut self, link: LinkId, shown: &Genesis) -> Result<(), ReplicaError> {
-        let is_alone = self.bootstrapped_alone();
+        let is_alone = self.is_new_cluster_of_one();
         let Some(members) = self.phase.view().members else { return Ok(()) };
         self.cx.peers.other_instance_shown(link, shown, members, is_alone, &mut self.cx.local)
     }

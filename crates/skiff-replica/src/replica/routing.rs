@@ -153,9 +153,29 @@ impl Replica {
         }
     }
 
+    /// The refusal of a command or read while a rival instance runs. Backups and membership changes
+    /// still work, because an operator needs them to end the split.
+    fn refusal_for_rival(&self, operation: &Operation) -> Option<Refused> {
+        let rival = self.cx.peers.rival(self.cx.local.now)?;
+        let uses_data = matches!(
+            operation,
+            Operation::Command(_) | Operation::Read(_) | Operation::Query { .. }
+        );
+        uses_data.then(|| {
+            Refused::other_instance(format!(
+                "{}; this node refuses commands and reads until the nodes of one instance are \
+                 stopped: back both up, and keep one",
+                rival.description
+            ))
+        })
+    }
+
     /// Dispatches a request by its kind. It has passed the rules of `handle_request`, and does not
     /// have to wait for the replay.
     fn serve(&mut self, token: Token, operation: Operation) {
+        if let Some(refused) = self.refusal_for_rival(&operation) {
+            return self.cx.refuse(token, refused);
+        }
         let cx = &mut self.cx;
         match (operation, &mut self.phase) {
             (Operation::Command(proposal), _) => {
@@ -532,8 +552,10 @@ impl Replica {
         let is_reachable = |id| id == self.cx.local.id() || self.link_to_leader(id).is_some();
         let has_leader = self.raft().and_then(Raft::leader).is_some_and(is_reachable);
         for token in self.cx.requests.release(has_leader, &self.cx.local) {
-            if let Some(operation) = self.cx.requests.deferred_operation(token) {
-                self.route(token, operation);
+            let Some(operation) = self.cx.requests.deferred_operation(token) else { continue };
+            match self.refusal_for_rival(&operation) {
+                Some(refused) => self.cx.refuse(token, refused),
+                None => self.route(token, operation),
             }
         }
     }

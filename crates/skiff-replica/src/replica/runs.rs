@@ -71,6 +71,7 @@ impl Replica {
         if !raft.is_leader()
             || self.environment.is_blocked()
             || self.pause.is_recent()
+            || cx.peers.rival(local.now).is_some()
             || (cx.requests.is_order_blocked(first, None) && commands.iter().any(is_ordered))
         {
             return None;

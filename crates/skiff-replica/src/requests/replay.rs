@@ -14,20 +14,20 @@ use crate::{local::Local, peers::Links};
 
 #[derive(Debug)]
 pub(crate) struct Replay {
-    /// The end of the log at start-up. For a node without its data: the leader's commit index, once
-    /// that is known.
+    /// The end of the log at start-up. For a node without its data: the term and the commit index
+    /// of its first leader, once those are known.
     end: Option<Position>,
+    /// Whether the node started with its data.
+    is_restart: bool,
     waiting: Vec<Token>,
 }
 
 impl Replay {
-    /// `None` for a node that may be part of a new cluster: it has no data to wait for.
+    /// `None` for a node without a transport and a store, which can never have data to wait for.
     pub(crate) fn at_start(log_end: Position, local: &Local) -> Option<Self> {
-        let has_cluster = local.identity.standing != Standing::Fresh
-            || local.identity.instance.is_some()
-            || local.settings.forbid_bootstrap;
-        let end = (local.identity.standing == Standing::Member).then_some(log_end);
-        has_cluster.then_some(Self { end, waiting: Vec::new() })
+        let is_restart = local.identity.standing == Standing::Member;
+        let replay = Self { end: is_restart.then_some(log_end), is_restart, waiting: Vec::new() };
+        (!local.settings.lone).then_some(replay)
     }
 
     pub(crate) fn end(&self) -> Option<Index> {

@@ -348,9 +348,7 @@ fn bootstrap_on_lost_disk() {
     serves(&mut world, &["a", "b", "c"]);
     let old = world.status("a").instance.expect("a member");
     world.wipe("a");
-    let mut spec = Spec::peers(&["a", "b", "c"]);
-    spec.bootstrap = true;
-    *world.spec("a") = spec;
+    *world.spec("a") = Spec { bootstrap: true, ..Spec::default() };
     world.start("a");
     world.until("a to stop", |world| !world.is_running("a"));
     match world.stopped("a") {
@@ -361,6 +359,23 @@ fn bootstrap_on_lost_disk() {
         other => panic!("{other:?}"),
     }
     assert!(world.is_running("b") && world.is_running("c"));
+}
+
+#[test]
+fn a_wiped_founder_that_lists_its_peers_creates_no_cluster_while_they_are_down() {
+    let mut world = World::of_three();
+    serves(&mut world, &["a", "b", "c"]);
+    let old = world.status("a").instance;
+    ["a", "b", "c"].into_iter().for_each(|name| world.crash(name));
+    world.wipe("a");
+    world.spec("a").bootstrap = true;
+    world.start("a");
+    world.run(20 * SECOND);
+    assert_eq!(world.status("a").instance, None);
+
+    ["b", "c"].into_iter().for_each(|name| world.start(name));
+    world.run(30 * SECOND);
+    assert_eq!(world.status("a").instance, old);
 }
 
 #[test]

@@ -22,7 +22,7 @@ async fn joiner() -> Node {
 
 /// The leader of a cluster of one node, which needs no disk.
 async fn leader_in_memory() -> Node {
-    let builder = Node::builder().id("a").listen("127.0.0.1:7000").bootstrap();
+    let builder = Node::builder().id("a").listen("127.0.0.1:7000").in_memory().bootstrap();
     let leader = builder.log_keep(0, 0).start().await.expect("it starts");
     leader.ready().await.expect("it runs");
     leader
