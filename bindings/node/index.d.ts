@@ -934,7 +934,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   join(peer: string): void;
   /** Resolves once this node knows the leader. The state may still be behind; see `replayed`. */
   ready(limits?: Node.Limits | null): Promise<void>;
-  /** Resolves once this node has applied the log that it started with. */
+  /** Resolves once this node has applied every command that the cluster acknowledged before the call. */
   replayed(limits?: Node.Limits | null): Promise<void>;
   /** Replicates and applies a command, and yields the result of applying it. */
   command(command: Command, callback: (error?: Node.Failure | null, result?: Result) => void): void;

@@ -36,8 +36,6 @@ class NativeBackend {
   #stuckRuns = 0;
   /** @type {number | undefined} The addon's view, which can be ahead of the node's events. */
   #token;
-  /** @type {Promise<void> | undefined} */
-  #replayed;
 
   /**
    * @param {any} engine
@@ -131,7 +129,7 @@ class NativeBackend {
   }
 
   replayed() {
-    return (this.#replayed ??= wait(this.#call({ do: 'replayed' })));
+    return wait(this.#call({ do: 'replayed' }));
   }
 
   replayProgress() {

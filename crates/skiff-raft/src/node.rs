@@ -146,8 +146,8 @@ impl<M: Snapshots> Node<M> {
     /// [`ready_within`](Self::ready_within). [`Status::waiting_for`] and the events show the cause
     /// of a wait.
     ///
-    /// After a restart, requests also wait for the replay of the log, and so may time out. A node
-    /// with stored data should await [`replayed`](Self::replayed) instead.
+    /// Requests also wait for the replay of the log, and so may time out. To wait for a current
+    /// state, await [`replayed`](Self::replayed) instead.
     ///
     /// # Errors
     ///

@@ -14,8 +14,7 @@
 //! of a cluster; a bootstrap, restore or recovery creates a new one. A *durable* state machine
 //! keeps its own files, and its *checkpoint* records the instance, node and log position that they
 //! belong to. The *replay* lasts from a restart until the state machine has applied the stored log
-//! again. A node that joins an existing cluster without data may have a replay too, up to the
-//! leader's commit index.
+//! again. A node that starts without data has a replay too, up to its leader's commit index.
 
 mod data_faults;
 mod divergence;
@@ -169,8 +168,6 @@ impl Replica {
             retention: Retention::default(),
             snapshots: Snapshots::default(),
             repair_server: RepairServer::default(),
-            // A member replays up to the end of its log. A node that rejoins, or may not create a
-            // cluster, waits for the leader's commit index. Any other has no replay.
             replay: Replay::at_start(log.last, &local),
             shutdown: None,
             removal: None,

@@ -309,7 +309,7 @@ impl<M: Snapshots> Idle<M> {
     }
 
     /// Opens the storage, starts listening, and starts the node. Returns as soon as it
-    /// runs. Use [`Node::ready`] to wait until the node is a member of a cluster.
+    /// runs. Use [`Node::replayed`] to wait until the node is a member with a current state.
     ///
     /// If the future is dropped, the data directory or the group stays in use until the storage and
     /// the state machine have finished opening.

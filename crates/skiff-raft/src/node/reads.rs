@@ -6,7 +6,7 @@ use std::{
 };
 
 use skiff_replica::{Applier, Consistency, Index, MachineError, ReadError, Sessions, Snapshots};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Node;
 use crate::{
@@ -42,7 +42,7 @@ impl<M: Snapshots> Node<M> {
     /// # Errors
     ///
     /// If the read needs a quorum, and no leader is known or a majority does not respond.
-    /// [`ReadError::Unsupported`] for a lease read unless those are enabled. After a restart,
+    /// [`ReadError::Unsupported`] for a lease read unless those are enabled. After a start,
     /// `Local` and `AtLeast` wait for the [replay](Self::replayed), and fail with
     /// [`ReadError::NotReplayed`] on timeout. They still work on a stopped node whose state is in
     /// memory. A read is always safe to retry.
@@ -119,14 +119,29 @@ impl<M: Snapshots> Node<M> {
         self.shared.applied.visible()
     }
 
-    /// Waits until the node is [ready](Self::ready) and its state machine has applied the log that
-    /// the node started with. That needs a leader, so there is no timeout.
+    /// Waits until the node is [ready](Self::ready) and its state is current: the state machine has
+    /// applied every command that the cluster acknowledged before this call. That needs a leader
+    /// and a quorum, so there is no timeout.
     ///
     /// # Errors
     ///
     /// As [`ready`](Self::ready).
     pub async fn replayed(&self) -> Result<(), NodeError> {
-        self.await_status(|status| status.is_ready() && !status.replaying).await
+        let options = &self.shared.options;
+        // A short command timeout must not keep the read from ever completing.
+        let timeout = options.command_timeout.max(options.max_election_timeout);
+        loop {
+            self.await_status(|status| status.is_ready() && !status.replaying).await?;
+            // The replay does not cover the commands that a restarted member missed.
+            let until = deadline_after(timeout);
+            let read = self.shared.await_consistency(Consistency::Linearizable, timeout, until);
+            match read.await {
+                Ok(()) => return Ok(()),
+                // The node has stopped or is excluded, but its last status can still look ready.
+                Err(ReadError::Stopped) => return self.await_status(|_| false).await,
+                Err(_) => sleep(options.heartbeat_interval).await,
+            }
+        }
     }
 }
 

@@ -1,9 +1,10 @@
-//! Defers local reads and snapshots until a restarted node has replayed its log.
+//! Defers local reads and snapshots until a node has replayed its log, or caught up after joining.
 //!
 //! The commit index is not stored, so a restarted node applies its log only once a leader confirms
-//! it. Until then its state machine may lack data that the node itself acknowledged.
+//! it. Until then its state machine may lack data that the node itself acknowledged. A node that
+//! starts without data cannot know whether its cluster has any, until it hears from a leader.
 
-use skiff_core::{Index, Position, Raft, Term, Token};
+use skiff_core::{Index, Position, Raft, Token};
 use skiff_storage::Standing;
 
 use super::{
@@ -57,13 +58,16 @@ impl Replay {
             let index =
                 raft.leader().and_then(|id| links.hello_of(id)).map(|hello| hello.committed);
             let index = index.or_else(|| raft.is_leader().then(|| raft.last().index));
-            // Only the index matters here. The highest term disables the test of terms below.
-            self.end = index.map(|index| Position { term: Term(u64::MAX), index });
+            self.end = index.map(|index| Position { term: raft.term(), index });
         }
-        // An applied entry of a later term proves that the rest of the old log was not committed.
-        self.end.is_some_and(|end| {
-            applied.max(stored) >= end.index || raft.term_at(applied) > Some(end.term)
-        })
+        let Some(end) = self.end else { return false };
+        let term = raft.term_at(applied);
+        // An applied entry of a later term proves that no further entry of `end.term` is committed.
+        if term > Some(end.term) {
+            return true;
+        }
+        // A new leader's commit index can be far behind, until it commits an entry of its own term.
+        applied.max(stored) >= end.index && (self.is_restart || term == Some(end.term))
     }
 
     pub(crate) fn into_waiting(self) -> Vec<Token> {

@@ -5,7 +5,7 @@ use skiff_core::{
     self as core, Append, AppendOutcome, AppendReply, Config, HardState, Instant, Membership,
     Message, NodeId, Output, Position, Raft, Recovered, Round, Term, Token,
 };
-use skiff_replica::{Consistency, Event, Index, LinkId, Outcome, Refusal, State};
+use skiff_replica::{Consistency, Event, Index, LinkId, Outcome, Refusal};
 use skiff_transport::{Answer as WireAnswer, Ask, Body, Envelope, Hello, Request, Standing};
 
 use crate::world::{Answer, MS, SECOND, Spec, World, bytes, followers, stranger::Stranger};
@@ -139,7 +139,8 @@ fn pending_queries_to_a_slow_state_machine_are_bounded() {
     let mut world = World::new();
     let spec = Spec { bootstrap: true, machine: 20 * SECOND, ..Spec::default() };
     world.add("a", Spec { remote_bytes: Some(1000), ..spec });
-    world.until("a member", |world| world.status("a").state == State::Leader);
+    world.run(25 * SECOND);
+    assert!(!world.status("a").replaying);
     world.record = Some(Vec::new());
     let link = client(&mut world, "a");
     for id in 1..=100 {
