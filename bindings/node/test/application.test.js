@@ -263,7 +263,7 @@ test('nothing keeps the process alive after stop, also without Symbol.asyncDispo
       await Promise.allSettled([...waits, node.command(1).then(() => node[Symbol.for('nodejs.asyncDispose')]())]);
       console.log(lock.signal.reason.code);
     };
-    use({}), use({ listen: '127.0.0.1:0', bootstrap: true });`;
+    use({}), use({ listen: '127.0.0.1:0', inMemory: true, bootstrap: true });`;
   const { stdout, stderr } = await promisify(execFile)(process.execPath, ['-e', program], { timeout: 60_000 });
   assert.deepStrictEqual([stdout, stderr], ['ELOCKLOST\nELOCKLOST\n', '']);
 });

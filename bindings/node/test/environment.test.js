@@ -16,7 +16,7 @@ const storage = new AsyncLocalStorage();
 const contextOf = (name, call) => new Promise((resolve) => storage.run(name, call, () => resolve(storage.getStore())));
 
 for (const [mode, launch] of modes) {
-  const options = mode === 'native' ? { listen: '127.0.0.1:0', bootstrap: true } : {};
+  const options = mode === 'native' ? { listen: '127.0.0.1:0', inMemory: true, bootstrap: true } : {};
 
   test(`${mode}: a function runs in the context of the call that it was passed to`, async (t) => {
     const seen = new Set();

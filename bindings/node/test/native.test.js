@@ -63,7 +63,7 @@ test('a node that knows of nobody but itself says what it waits for', async (t) 
     process.on('warning', hear);
   });
   const [listen] = await freeAddresses(1);
-  start(t, { id: 'alone', listen, peers: [listen], dataDir: folder(), apply: () => {} });
+  start(t, { id: 'alone', listen, dataDir: folder(), apply: () => {} });
   const { code, message } = await warning;
   assert.strictEqual(code, 'EWAITING');
   assert.match(message, /^node alone: waiting: .*bootstrap a single-node cluster$/);

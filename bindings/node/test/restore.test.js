@@ -117,6 +117,6 @@ test('nodes without data form no cluster when bootstrapping is forbidden', async
     node.on('follower', () => resolve('formed'));
   }));
   assert.deepStrictEqual(await Promise.all(outcomes), ['waits', 'waits']);
-  assert.throws(() => Node({ listen: '127.0.0.1:0', bootstrap: true, forbidBootstrap: true }), { code: 'EOPTIONS' });
+  assert.throws(() => Node({ listen: '127.0.0.1:0', inMemory: true, bootstrap: true, forbidBootstrap: true }), { code: 'EOPTIONS' });
   assert.throws(() => Node({ forbidBootstrap: true }), /needs options\.listen/);
 });

@@ -121,7 +121,7 @@ test('a node can be disposed of', { skip: !Symbol.asyncDispose }, async () => {
 
 for (const [kind, options] of [
   ['a node', '{}'],
-  ["a node with Skiff's own transport", "{ listen: '127.0.0.1:0', bootstrap: true, apply: () => {} }"],
+  ["a node with Skiff's own transport", "{ listen: '127.0.0.1:0', inMemory: true, bootstrap: true, apply: () => {} }"],
 ]) {
   const program = `
     const Node = require(${JSON.stringify(require.resolve('..'))});

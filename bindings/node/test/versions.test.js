@@ -295,7 +295,7 @@ const withBlockedLearner = async (leader, body) => {
     const { parentPort, workerData: { gate, peers, module } } = require('node:worker_threads');
     const requiredVersion = () => (Atomics.wait(gate, 0, 0), 0);
     const machine = { apply() {}, snapshot: () => [], restore() {} };
-    const node = require(module)({ id: 'b', listen: '127.0.0.1:0', peers, learner: true, version: 1, requiredVersion, ...machine });
+    const node = require(module)({ id: 'b', listen: '127.0.0.1:0', inMemory: true, peers, learner: true, version: 1, requiredVersion, ...machine });
     node.ready().then(() => parentPort.postMessage(node.address));
     parentPort.once('message', () => node.stop());`;
   const worker = new Worker(source, { eval: true, workerData: { gate, peers: [leader.address], module: require.resolve('..') } });

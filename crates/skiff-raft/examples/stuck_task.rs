@@ -53,6 +53,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::builder()
         .id(name)
         .listen(listen)
+        .in_memory()
         .peers(peers.split(','))
         .min_election_timeout(Duration::from_millis(600))
         .max_election_timeout(Duration::from_millis(900))

@@ -63,7 +63,7 @@ const START_POLL: Duration = Duration::from_millis(10);
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let host = skiff::Host::builder().id("a").listen("127.0.0.1:0").start().await?;
+/// let host = skiff::Host::builder().id("a").listen("127.0.0.1:0").in_memory().start().await?;
 /// let node = host.group(7).bootstrap().start().await?;
 /// node.ready().await?;
 /// assert_eq!(host.status().count(|group| group.leading), 1);

@@ -190,6 +190,7 @@ impl Default for Options {
             advertise: None,
             insecure: false,
             data_dir: None,
+            in_memory: false,
             peers: None,
             bootstrap: false,
             adopt_state: false,
@@ -385,6 +386,9 @@ impl Options {
             // certificate's.
             let name = self.id.as_ref().unwrap_or_else(|| &tls.identity().name);
             tls.check_node(&self.cluster, name, self.insecure)?;
+        }
+        if self.in_memory && self.data_dir.is_some() {
+            return Err(OptionsError::Both("in_memory", "data_dir"));
         }
         if self.bootstrap && self.forbid_bootstrap {
             return Err(OptionsError::Both("bootstrap", "forbid_bootstrap"));

@@ -280,10 +280,9 @@ impl Startup {
         host.budgets.pace().await;
         let client_commands = self.machine.machine_type.client_commands || !host.options.has_tls();
         self.transport.get_or_insert_with(|| Arc::new(host.mux.group(group, client_commands)));
-        // A group with its own provider or directory does not use the journal.
-        if let (None, None, Some(journal)) =
-            (&self.persistence, &self.options.data_dir, host.journal())
-        {
+        let has_own_store =
+            self.persistence.is_some() || self.options.data_dir.is_some() || self.options.in_memory;
+        if let Some(journal) = host.journal().filter(|_| !has_own_store) {
             self.persistence = Some(Provider {
                 persistence: Arc::new(journal.group(group)),
                 blocking: Blocking::Jobs,

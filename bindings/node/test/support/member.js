@@ -26,7 +26,7 @@ const spawnMembers = async (t, count, own) => {
   const client = new Node.Client({ peers, commandTimeout: 60_000, exactlyOnce: true });
   t.after(() => client.close());
   const members = peers.map((listen, at) => {
-    const options = { listen, peers, minElectionTimeout: 600, maxElectionTimeout: 800, ...own(at) };
+    const options = { listen, peers, inMemory: true, minElectionTimeout: 600, maxElectionTimeout: 800, ...own(at) };
     const child = fork(__filename, [JSON.stringify(options)], { execArgv: ['--no-warnings'], stdio: ['pipe', 1, 2, 'ipc'] });
     t.after(() => child.kill('SIGKILL'));
     const member = { child, token: 0, block: () => child.send(0), unblock: () => child.stdin.write('.'), status: () => client.status(listen) };

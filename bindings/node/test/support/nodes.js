@@ -4,9 +4,9 @@ const { setImmediate: turn } = require('node:timers/promises');
 
 const Node = require('../..');
 
-// A node that ends with its test.
+// A node that ends with its test. Its data is disposable, unless it has a directory.
 exports.start = (t, options) => {
-  const node = Node(options);
+  const node = Node(options?.listen && !options.dataDir ? { inMemory: true, ...options } : options);
   t.after(() => node.stop());
   return node;
 };

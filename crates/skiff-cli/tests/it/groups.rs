@@ -101,7 +101,8 @@ fn one_group_is_inspected_backed_up_and_recovered() {
 fn a_host_without_the_group_does_not_hide_a_stopped_host() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let host = runtime.block_on(Host::builder().listen(free_address()).start()).unwrap();
+    let host =
+        runtime.block_on(Host::builder().listen(free_address()).in_memory().start()).unwrap();
     let running = host.address();
     let stopped = free_address();
     for line in ["backup file", "member list", "status", "get key", "put key value"] {
@@ -163,7 +164,11 @@ fn log_verify_checks_the_files_of_every_group() {
 fn one_command_drains_or_replaces_a_host() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let start = async |name: &str| {
-        let host = Host::builder().id(name).listen(free_address()).accept_replicas(name != "a");
+        let host = Host::builder()
+            .id(name)
+            .listen(free_address())
+            .in_memory()
+            .accept_replicas(name != "a");
         let host = host.max_groups(if name == "b" { 1 } else { 2 }).start().await.unwrap();
         let groups = host.supervise(|_, it| it.state_machine(Kv::default()).answer_queries());
         (host, groups.unwrap())

@@ -103,12 +103,12 @@ fn kill_leaders(times: u64) {
 
 /// Starts a learner in this process, which forwards commands to the leader.
 pub(crate) async fn member(peers: &[&str]) -> Node<Kv> {
+    let address = free_address();
     let node = Node::builder()
         .state_machine(Kv::default())
         .id("caller")
-        .listen(free_address())
-        .peers(peers.iter().copied())
-        .learner()
+        .listen(&address)
+        .in_memory()
         .forward_commands(true)
         .command_timeout(BRIEF)
         .start()

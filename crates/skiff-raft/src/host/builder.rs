@@ -96,9 +96,15 @@ impl HostBuilder {
         Self { node: self.node.max_connections(count), ..self }
     }
 
-    /// The directory for the data of all groups. Default: none, so data stays in memory.
+    /// The directory for the data of all groups. Without it or [`in_memory`](Self::in_memory), only
+    /// a group with a store of its own starts.
     pub fn data_dir(self, path: impl Into<PathBuf>) -> Self {
         Self { node: self.node.data_dir(path), ..self }
+    }
+
+    /// Keeps the data of all groups in memory, so that it is lost when the host stops.
+    pub fn in_memory(self) -> Self {
+        Self { node: self.node.in_memory(), ..self }
     }
 
     /// Quarantines a journal that is too corrupt to open. Every replica then rejoins its group as a
@@ -158,17 +164,14 @@ impl HostBuilder {
         let application = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let count = self.threads.unwrap_or_else(|| (cores / 2).clamp(1, 4));
-        // Building a node validates the shared options, and takes missing names from the
-        // certificate. That node is never started.
-        let options = self.node.build()?.options().clone();
+        let options = self.node.into_options()?;
         let own = self.own;
         check_range("threads", count, THREADS_MAX)?;
         check_range("max_groups", own.max_groups, GROUPS_MAX)?;
         options.listen.as_ref().ok_or(OptionsError::HostWithoutListen)?;
         options.check_new_names()?;
         let name = options.id.clone().unwrap_or_else(|| options.id_generator.make());
-        // Without a data directory there is no journal. A group then keeps its log in memory,
-        // unless it has a store of its own.
+        // Without a data directory there is no journal.
         let journal = open_journal(&options, &name).await?;
         let is_drained = was_drained(journal.clone()).await?;
         // A stored name takes precedence over a generated one.

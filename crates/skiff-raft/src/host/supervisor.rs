@@ -60,7 +60,7 @@ impl Host {
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let host = skiff::Host::builder().listen("127.0.0.1:0").start().await?;
+    /// let host = skiff::Host::builder().listen("127.0.0.1:0").in_memory().start().await?;
     /// let groups = host.supervise(|_, builder| builder.state_machine(skiff::Stateless))?;
     /// groups.create(7, [host.address()]).await?.ready().await?;
     /// assert!(groups.get(7).is_some());
@@ -116,7 +116,7 @@ impl<M: Snapshots> Supervisor<M> {
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let host = skiff::Host::builder().listen("127.0.0.1:0").start().await?;
+    /// # let host = skiff::Host::builder().listen("127.0.0.1:0").in_memory().start().await?;
     /// let groups = host.supervise(|_, builder| builder.state_machine(skiff::Stateless))?;
     /// groups.on_start(|group, node| async move {
     ///     let mut watch = node.watch();

@@ -188,7 +188,29 @@ impl<M: Snapshots> Builder<M> {
     /// # Errors
     ///
     /// If an option is invalid, or two options conflict.
-    pub fn build(mut self) -> Result<Idle<M>, OptionsError> {
+    pub fn build(self) -> Result<Idle<M>, OptionsError> {
+        let builder = self.validated()?;
+        let host = builder.group.as_ref().map(|group| &group.host);
+        let allows_memory =
+            builder.options.in_memory || host.is_some_and(|host| host.options.in_memory);
+        if builder.options.listen.is_some() && !builder.has_storage() && !allows_memory {
+            return Err(OptionsError::ListenWithoutStorage);
+        }
+        Ok(Idle::new(builder))
+    }
+
+    /// Whether the node was given a directory or a persistence provider, or has its host's journal.
+    fn has_storage(&self) -> bool {
+        let has_journal = self.group.as_ref().is_some_and(|group| group.host.journal().is_some());
+        self.persistence.is_some() || self.options.data_dir.is_some() || has_journal
+    }
+
+    /// The validated options, with the names that a certificate supplies.
+    pub(crate) fn into_options(self) -> Result<Options, OptionsError> {
+        Ok(self.validated()?.options)
+    }
+
+    fn validated(mut self) -> Result<Self, OptionsError> {
         if let Some(Group { host, number, .. }) = &self.group {
             host.check(&self.options, self.transport.is_some())?;
             if *number == 0 {
@@ -226,7 +248,10 @@ impl<M: Snapshots> Builder<M> {
         if self.persistence.is_some() && self.options.data_dir.is_some() {
             return Err(OptionsError::Both("persistence", "data_dir"));
         }
-        Ok(Idle::new(self))
+        if self.persistence.is_some() && self.options.in_memory {
+            return Err(OptionsError::Both("persistence", "in_memory"));
+        }
+        Ok(self)
     }
 
     /// Stores a new cluster whose only member is this node, and returns its instance. Opens no

@@ -34,7 +34,7 @@ async fn spaces_in_lists_are_dropped_and_a_bad_item_fails_at_once() {
     let [a, b] = [(); 2].map(|()| free_address());
     let list = format!("{a}, {b}\r\n");
     let start = |address: &str| {
-        Node::builder().listen(format!(" {address}")).peers(list.split(',')).start()
+        Node::builder().listen(format!(" {address}")).in_memory().peers(list.split(',')).start()
     };
     let nodes = [start(&a).await.unwrap(), start(&b).await.unwrap()];
     soon("ready", nodes[0].ready()).await.unwrap();

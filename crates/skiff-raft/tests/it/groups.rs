@@ -362,7 +362,7 @@ async fn a_host_and_a_standalone_node_refuse_each_other() {
     let site = Site::new();
     let host = site.builder(0).start().await.unwrap();
     let peers = &site.addresses[..2];
-    let idle = Node::builder().listen(&peers[1]).peers(peers).build().unwrap();
+    let idle = Node::builder().listen(&peers[1]).in_memory().peers(peers).build().unwrap();
     let mut events = idle.events();
     let standalone = idle.start().await.unwrap();
     while !matches!(
@@ -400,7 +400,7 @@ impl StateMachine for Unruly {
 #[tokio::test]
 #[expect(clippy::await_holding_lock, reason = "it blocks the state machines")]
 async fn blocked_and_panicking_groups_leave_the_others_running() {
-    let host = Host::builder().listen("127.0.0.1:0").start().await.unwrap();
+    let host = Host::builder().listen("127.0.0.1:0").in_memory().start().await.unwrap();
     let nodes =
         join_all((1..=22).map(|group| alone(host.group(group).state_machine(Unruly)))).await;
     let _gate = GATE.write().unwrap();
@@ -432,7 +432,7 @@ async fn the_budgets_of_a_host_limit_its_largest_group() {
 
 #[tokio::test]
 async fn a_leader_task_keeps_its_group_awake() {
-    let host = Host::builder().listen("127.0.0.1:0").start().await.unwrap();
+    let host = Host::builder().listen("127.0.0.1:0").in_memory().start().await.unwrap();
     let node = alone(counter(&host, 1)).await;
     settled(&host).await;
     let task = node.while_leader(|_| async {
@@ -468,6 +468,7 @@ async fn series_grow_with_the_groups_only_on_request() {
         let host = Host::builder()
             .id("a")
             .listen("127.0.0.1:0")
+            .in_memory()
             .group_metrics(per_group)
             .start()
             .await

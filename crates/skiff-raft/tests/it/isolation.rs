@@ -81,6 +81,7 @@ impl Cluster {
                 .state_machine(Sleeper::default())
                 .id(format!("n{at}"))
                 .listen(&addresses[at])
+                .in_memory()
                 .peers(addresses.clone())
                 .min_election_timeout(Duration::from_millis(450))
                 .max_election_timeout(Duration::from_millis(600))
@@ -270,7 +271,7 @@ fn a_stuck_state_machine_does_not_hang_the_shutdown_of_the_runtime() {
     thread::spawn(move || {
         runtime(0).block_on(async {
             let builder = Node::builder().state_machine(Sleeper::default()).bootstrap();
-            let node = builder.listen(free_address()).start().await.unwrap();
+            let node = builder.listen(free_address()).in_memory().start().await.unwrap();
             let mut events = node.events();
             let _never = node.submit(Sleep::Everywhere(Duration::from_secs(3600)));
             while !matches!(events.next().await.unwrap(), Event::SlowMachine { .. }) {}

@@ -58,7 +58,8 @@ async fn the_order_holds_through_a_follower_with_mixed_sizes_and_transfers() {
     let addresses = [(); 3].map(|()| free_address());
     let mut nodes = Vec::new();
     for (at, address) in addresses.iter().enumerate() {
-        let builder = Node::builder().id(format!("n{at}")).listen(address).forward_commands(true);
+        let builder =
+            Node::builder().id(format!("n{at}")).listen(address).in_memory().forward_commands(true);
         nodes.push(builder.peers(addresses.clone()).start().await.unwrap());
     }
     soon("ready", nodes[0].ready()).await.unwrap();

@@ -25,7 +25,7 @@ async fn cluster(
     let mut nodes = Vec::new();
     let addresses = [(); 3].map(|()| free_address());
     for (at, address) in addresses.iter().enumerate() {
-        let builder = Node::builder().state_machine(Counter::default()).listen(address);
+        let builder = Node::builder().state_machine(Counter::default()).listen(address).in_memory();
         let builder = builder
             .min_election_timeout(Duration::from_millis(1500))
             .max_election_timeout(Duration::from_secs(2));
@@ -129,7 +129,7 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
     assert_eq!(soon("a denial", removal).await.unwrap_err().code(), "EDENIED");
     client(ca.tls("admin/x")).transfer_leadership(Some("b")).await.unwrap();
 
-    let stranger = Node::builder().listen("127.0.0.1:0").start().await.unwrap();
+    let stranger = Node::builder().listen("127.0.0.1:0").in_memory().start().await.unwrap();
     let balancer = Relay::to(&[&stranger.address().unwrap(), &addresses[0]]);
     let balanced = Client::<Counter>::with_tls(ca.tls("read/x"), [&balancer.address]).unwrap();
     assert_eq!(balanced.with_timeout(TIMEOUT).status(&balancer.address).await.unwrap().id, "a");
@@ -151,7 +151,7 @@ async fn a_client_gets_its_role_and_the_reason_for_a_refusal() {
 async fn options_that_contradict_the_certificate_stop_the_start() {
     let ca = Ca::new("CA");
     let secured = || Node::builder().tls(ca.tls("peer/a"));
-    let listening = || secured().listen("127.0.0.1:0");
+    let listening = || secured().listen("127.0.0.1:0").in_memory();
     for (builder, cause) in [
         (listening().id("b"), "the node is named \"b\""),
         (listening().cluster("skiff"), "belongs to cluster \"skiff\""),

@@ -90,5 +90,8 @@ pub(super) fn builder<M: Snapshots>(
     if args.rejoin {
         builder = builder.rejoin();
     }
+    if args.dev {
+        builder = builder.in_memory();
+    }
     if args.bootstrap || args.dev { builder.bootstrap() } else { builder }
 }

@@ -183,7 +183,8 @@ fn a_removal_under_tls_names_the_command_that_revokes_the_certificate() {
     let [a, b, c] = [(); 3].map(|()| free_address());
     let _nodes = [("a", &a), ("b", &b), ("c", &c)].map(|(name, address)| {
         let tls = Tls::from_dir(certs.join(name)).unwrap();
-        let node = Node::builder().state_machine(Kv::new()).id(name).listen(address).tls(tls);
+        let node =
+            Node::builder().state_machine(Kv::new()).id(name).listen(address).in_memory().tls(tls);
         let node = if name == "a" { node.bootstrap() } else { node.forbid_bootstrap() };
         runtime.block_on(node.start()).unwrap()
     });

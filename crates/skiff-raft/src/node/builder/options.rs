@@ -42,7 +42,9 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Uses TCP and listens on this address, such as `127.0.0.1:7001`. Port 0 picks a free port.
-    /// A non-loopback address requires [`tls`](Self::tls) or [`insecure`](Self::insecure).
+    /// A non-loopback address requires [`tls`](Self::tls) or [`insecure`](Self::insecure). The node
+    /// needs a [`data_dir`](Self::data_dir), a [`persistence`](Self::persistence) or
+    /// [`in_memory`](Self::in_memory).
     pub fn listen<Kind>(mut self, address: impl IntoAddress<Kind>) -> Self {
         self.options.listen = Some(address.into_address());
         self
@@ -61,7 +63,8 @@ impl<M: Snapshots> Builder<M> {
     /// ```no_run
     /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
     /// let tls = skiff::Tls::from_dir("certs/a")?;
-    /// let node = skiff::Node::builder().tls(tls).listen("a.example.com:7001").start().await?;
+    /// let builder = skiff::Node::builder().tls(tls).listen("a.example.com:7001");
+    /// let node = builder.data_dir("data").start().await?;
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "tls")]
@@ -76,7 +79,7 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The storage for the log, term, vote and name. Default: in memory.
+    /// The storage for the log, term, vote and name, in place of a [directory](Self::data_dir).
     pub fn persistence(mut self, persistence: impl Persistence + 'static) -> Self {
         self.persistence = Some(Provider::new(persistence));
         self

@@ -20,8 +20,10 @@ async fn a_peer_list_of_only_this_node_is_a_cluster_of_one() {
 #[tokio::test]
 async fn a_configured_tcp_transport_listens_on_a_socket_address() {
     let transport = TcpTransport::builder().connections(10).build().unwrap();
-    let builder =
-        Node::builder().transport(transport).listen(SocketAddr::from(([127, 0, 0, 1], 0)));
+    let builder = Node::builder()
+        .transport(transport)
+        .in_memory()
+        .listen(SocketAddr::from(([127, 0, 0, 1], 0)));
     let node = builder.bootstrap().start().await.unwrap();
     let address = node.address().unwrap();
     let client = skiff::Client::<skiff::Stateless>::new("skiff", [&address]).unwrap();

@@ -67,7 +67,8 @@ async fn a_wiped_host_is_missing_from_its_groups_until_it_is_replaced() {
 async fn a_sleeping_replica_becomes_ready_once_an_old_instance_is_deleted() {
     let site = Site::new();
     // This host has no directory, so stopping a replica deletes it.
-    let host = Host::builder().id("a").listen(&site.addresses[0]).start().await.unwrap();
+    let host =
+        Host::builder().id("a").listen(&site.addresses[0]).in_memory().start().await.unwrap();
     let partner = site.builder(1).start().await.unwrap();
     let stale = site.builder(2).start().await.unwrap();
     // The host's check of a group's files refreshes its status too. With this many groups, one round
