@@ -14,7 +14,8 @@ const { VERSION_RANGE, isVersion } = require('./versions');
  * @property {'json' | 'v8'} [encoding]
  * @property {() => unknown} [digest]
  * @property {boolean} [rejoin]
- * @property {'open' | 'invitation'} [admission]
+ * @property {boolean} [inMemory]
+ * @property {'listed' | 'open' | 'invitation'} [admission]
  * @property {number} [version]
  * @property {(command: any) => unknown} [requiredVersion]
  * @property {boolean} [stopOnDivergence]
@@ -59,7 +60,8 @@ const KINDS = {
   encoding: ["'json' or 'v8'", (value) => value === 'json' || value === 'v8'],
   digest: FUNCTION,
   rejoin: BOOLEAN,
-  admission: ["'open' or 'invitation'", (value) => value === 'open' || value === 'invitation'],
+  inMemory: BOOLEAN,
+  admission: ["'listed', 'open' or 'invitation'", (value) => ['listed', 'open', 'invitation'].includes(value)],
   version: [VERSION_RANGE, isVersion],
   requiredVersion: FUNCTION,
   stopOnDivergence: BOOLEAN,
@@ -86,7 +88,7 @@ const KINDS = {
 };
 
 /** The features that also work on an in-memory node without peers. */
-const STANDALONE = ['timer', 'timers', 'emits', 'locks', 'leaseReads', 'version', 'requiredVersion'];
+const STANDALONE = ['inMemory', 'timer', 'timers', 'emits', 'locks', 'leaseReads', 'version', 'requiredVersion'];
 
 /** The features that every mode accepts. */
 const ANY_MODE = ['encoding', 'digest'];
@@ -228,6 +230,7 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   hasTimer: Boolean(features.timer || features.locks),
   answersQueries: Boolean(features.query || features.locks),
   hasLocks: Boolean(features.locks),
+  rejoin: Boolean(features.rejoin),
   learner: features.learner,
   priority: features.priority,
   lastResort: Boolean(features.lastResort),

@@ -8,7 +8,6 @@ const { failure, notLeader } = require('./failure');
 const { addonOptions } = require('./feature-options');
 const initialId = require('./initial-id');
 const Jobs = require('./jobs');
-const { membershipOptions } = require('./membership-options');
 const NativeBackend = require('./native-backend');
 const NativeMachine = require('./native-machine');
 const NativePeers = require('./native-peers');
@@ -48,7 +47,6 @@ class Native {
     this.core = this.begin({
       // The addon takes no `null`.
       ...Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
-      ...membershipOptions(options),
       ...addonOptions(features, options),
       freshId,
       insecure: Boolean(options.insecure),
@@ -57,6 +55,8 @@ class Native {
       digests: typeof options.digest === 'function',
       structured: options.encoding === 'v8',
     });
+    // A node with `bootstrap` starts only once it has the joins of this turn.
+    Promise.resolve().then(() => this.core.flush());
   }
 
   begin(options) {

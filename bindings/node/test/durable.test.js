@@ -196,6 +196,8 @@ test('a member catches up by a snapshot, and the log is compacted', async (t) =>
 
   const db = database();
   const joined = start(t, { listen: '127.0.0.1:0', peers: [other.address], dataDir: directory(), forbidBootstrap: true, ...db.options });
+  await heard(joined, 'loaded');
+  other.join(joined.address);
   await heard(joined, 'snapshot installed');
   const count = await write();
   await eventually(() => db.rows.length >= count);

@@ -100,6 +100,8 @@ pub struct NativeOptions {
     pub insecure: bool,
     /// The data directory.
     pub data_dir: Option<String>,
+    /// Whether a node that listens may keep its data in memory.
+    pub in_memory: Option<bool>,
     /// The addresses of the nodes to bootstrap with or join.
     pub peers: Option<Vec<String>>,
     /// Whether to create a single-node cluster.
@@ -108,8 +110,8 @@ pub struct NativeOptions {
     pub forbid_bootstrap: bool,
     /// Whether a removed or diverged node quarantines its data and rejoins as a new node.
     pub rejoin: bool,
-    /// Whether new members need an invitation. Default: as the cluster was created.
-    pub by_invitation: Option<bool>,
+    /// The name of the admission policy. Default: as the cluster was created.
+    pub admission: Option<String>,
     /// Whether a follower forwards commands to the leader.
     pub forward_commands: bool,
     /// The interval between a leader's heartbeats.
@@ -380,6 +382,9 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     if let Some(path) = options.data_dir {
         builder = builder.data_dir(path);
     }
+    if options.in_memory == Some(true) {
+        builder = builder.in_memory();
+    }
     if let Some(peers) = options.peers {
         builder = builder.peers(peers);
     }
@@ -389,8 +394,8 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     if options.rejoin {
         builder = builder.rejoin();
     }
-    if let Some(by_invitation) = options.by_invitation {
-        let admission = if by_invitation { Admission::Invitation } else { Admission::Open };
+    let mut policies = [Admission::Listed, Admission::Open, Admission::Invitation].into_iter();
+    if let Some(admission) = policies.find(|it| options.admission.as_deref() == Some(it.as_str())) {
         builder = builder.admission(admission);
     }
     if options.answers_queries {
@@ -429,12 +434,23 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
 
 /// Runs a node and forwards its events to JavaScript.
 async fn run<P: Profile>(
-    idle: Idle<Machine<P>>,
+    mut idle: Idle<Machine<P>>,
     screen: Screen,
     exposure: Exposure,
     link: Arc<Link>,
-    requests: Requests,
+    mut requests: Requests,
 ) {
+    // A `join` right after the constructor must keep the node from creating a cluster alone.
+    // JavaScript flushes its requests at the end of that turn, even if there are none.
+    let mut first = Vec::new();
+    if idle.options().bootstrap {
+        first = requests.recv().await.unwrap_or_default();
+    }
+    for submitted in &first {
+        if let Request::Join(peer) = &submitted.request {
+            idle.join(peer);
+        }
+    }
     let mut events = idle.events();
     let node = match idle.start().await {
         Ok(node) => node,
@@ -457,7 +473,7 @@ async fn run<P: Profile>(
     let screened = node.clone();
     let other_leader = move || screened.leader().filter(|leader| leader.name != screened.id());
     let screening = tokio::spawn(screen.run(other_leader));
-    let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), requests));
+    let ending = tokio::spawn(serve(node.clone(), Arc::clone(&link), first, requests));
     loop {
         let event = tokio::select! {
             biased;

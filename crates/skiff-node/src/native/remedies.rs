@@ -33,6 +33,16 @@ pub(crate) fn options(error: &OptionsError, is_insecure: bool) -> String {
             "options.maxCommandBytes ({wanted}) exceeds the transport's limit: set it to at most \
              {limit}"
         ),
+        OptionsError::ListenWithoutStorage => {
+            "options.dataDir is not set, so this node would lose its acknowledged commands at a \
+             restart: set dataDir, or inMemory: true if the data is disposable"
+                .to_owned()
+        }
+        OptionsError::Both("in_memory", "data_dir") => {
+            "options.inMemory and options.dataDir cannot both be set: remove inMemory to keep the \
+             data"
+                .to_owned()
+        }
         OptionsError::Both("bootstrap", "forbid_bootstrap") => {
             "options.bootstrap and options.forbidBootstrap cannot both be set: remove bootstrap \
              once the cluster exists"

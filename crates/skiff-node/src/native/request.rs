@@ -75,11 +75,12 @@ pub(crate) type Requests = mpsc::UnboundedReceiver<Vec<Submitted>>;
 pub(crate) async fn serve<P: Profile>(
     node: Node<Machine<P>>,
     link: Arc<Link>,
+    first: Vec<Submitted>,
     mut requests: Requests,
 ) {
     let mut handles = Handles::default();
     let mut watchdog = Watchdog::new(node.clone());
-    let mut batch = Vec::new().into_iter();
+    let mut batch = first.into_iter();
     loop {
         let Some(Submitted { token, request }) = batch.next() else {
             let next = tokio::select! {
