@@ -45,7 +45,7 @@
 //! | `claims` | `liveness/successors` |
 //! | `busy_group` | `liveness/busy_group`, `liveness/removed_leader` |
 //! | `slow_cluster` | `liveness/slow_cluster`, `liveness/slow_leader`, `liveness/paused_node` |
-//! | `forwarding`, `health`, `one_cluster` | The module of that name in `liveness/` |
+//! | `forwarding`, `health`, `one_cluster`, `operators` | The module of that name in `liveness/` |
 //!
 //! These properties have no module, and are checked where their facts are known:
 //!

@@ -25,6 +25,7 @@ mod history;
 mod holds;
 mod hung;
 mod lease;
+mod mistakes;
 mod reclaim;
 mod recovery;
 mod relay;
@@ -105,6 +106,8 @@ pub(crate) enum Trial {
     SlowCluster,
     /// The members relay their feed to an unreliable receiver, while leaders fail
     Relay,
+    /// The operator of a further cluster makes mistakes with its start options and its recovery
+    Mistakes,
 }
 
 impl Trial {
@@ -121,8 +124,8 @@ impl Trial {
             Self::ReplaceSoleVoter | Self::CorruptSource | Self::SegmentDue | Self::SplitWrite => 8,
             Self::ExceededHold | Self::DemandBehindBackups => 12,
             Self::Reclaim => 24,
-            // `choose` gives it a part of the plans without another trial.
-            Self::Relay => 0,
+            // `choose` gives these a part of the plans without another trial.
+            Self::Relay | Self::Mistakes => 0,
         }
     }
 
@@ -184,6 +187,7 @@ impl Trial {
                 plan.slowness.is_some() && is_memory && has_followers && has_spare
             }
             Self::Relay => is_memory && keeps_holds,
+            Self::Mistakes => plan.slowness.is_none(),
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),
@@ -218,7 +222,8 @@ pub(crate) fn choose(plan: &Plan) -> Option<Trial> {
     let rng = &mut Rng::with_seed(plan.seed ^ SEED_MASK).fork();
     // A weight would move the other trials to other seeds, and so lengthen their mutants' searches.
     let chosen = rng.choice(choices).flatten();
-    chosen.or_else(|| Some(Trial::Relay).filter(|trial| trial.applies_to(plan) && rng.bool()))
+    let mut unweighted = [Trial::Relay, Trial::Mistakes].into_iter();
+    chosen.or_else(|| unweighted.find(|trial| trial.applies_to(plan) && rng.bool()))
 }
 
 /// Runs the plan's trial on a member of the first group.
@@ -264,6 +269,7 @@ pub(crate) async fn run(world: &'static World) {
         Trial::LoneDigest => Box::pin(divergence::of_digests(site)).await,
         Trial::SlowCluster => Box::pin(slow::cluster(site, rng)).await,
         Trial::Relay => Box::pin(relay::under_faults(site, rng)).await,
+        Trial::Mistakes => Box::pin(mistakes::of_an_operator(rng)).await,
         Trial::SplitWrite => Box::pin(split_write::without_segment(site)).await,
     }
 }

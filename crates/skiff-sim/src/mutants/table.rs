@@ -857,6 +857,27 @@ mutants! {
     /// `localhost` counts as a further node of a peer list.
     AliasBlocksBootstrap("alias-blocks-bootstrap", Clusters, "one_cluster", "",
         "The cluster is never bootstrapped."),
+    /// An empty node that is told to bootstrap does so although it lists other peers.
+    BootstrapIgnoresPeers("bootstrap-ignores-peers", Clusters, "operators", "",
+        "One set of options creates three clusters."),
+    /// Any node that names a member is admitted by default.
+    StrangerAdmitted("stranger-admitted", Clusters, "operators", "",
+        "One wrong address merges two clusters."),
+    /// A node counts as a replacement because of the address that it advertises.
+    AdvertisedAddressTrusted("advertised-address-trusted", Clusters, "operators", "",
+        "A node of another network replaces a member that is down."),
+    /// A follower does not tell the leader that it lists a new node.
+    FollowersListIgnored("followers-list-ignored", Clusters, "operators", "",
+        "A node that a member lists never joins."),
+    /// A cluster of one ignores that a listed peer belongs to another instance.
+    ListedRivalIgnored("listed-rival-ignored", Clusters, "operators", "",
+        "Nodes that were each initialised serve separate data."),
+    /// A node serves commands and reads although it knows of a rival instance.
+    ServesBesideRival("serves-beside-rival", Clusters, "operators", "",
+        "Two clusters grant the same lock."),
+    /// A node that starts without data has no replay.
+    JoinerSkipsReplay("joiner-skips-replay", Clusters, "operators", "",
+        "A new member serves an empty state."),
     /// Backups that resume after a restart count as a single one.
     ResumedBackupIsAlone("resumed-backup-is-alone", Scenario("resumed-backups"), "backups", "",
         "The first backup to finish makes the others start again."),

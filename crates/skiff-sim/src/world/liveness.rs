@@ -25,6 +25,7 @@ mod lab;
 mod lab_cluster;
 mod lab_links;
 mod one_cluster;
+mod operators;
 mod paused_node;
 mod progress;
 mod removed_leader;
@@ -164,6 +165,7 @@ impl Liveness {
             clients.check_changes(&cluster.cx)?;
             successors::check(cluster, &self.conditions.healthy)?;
             one_cluster::check(cluster, &self.conditions.healthy)?;
+            operators::check(cluster)?;
             forwarding::check(cluster)?;
             health::check(cluster)?;
             busy_group::check(cluster)?;

@@ -118,7 +118,7 @@ impl<'w> LabCluster<'w> {
         })
     }
 
-    fn connect_client(&mut self, node: usize) -> Fallible {
+    pub(super) fn connect_client(&mut self, node: usize) -> Fallible {
         let hello = Hello {
             cluster: self.replica(node).identity().cluster.clone(),
             standing: Standing::Client,
