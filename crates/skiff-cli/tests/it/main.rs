@@ -57,6 +57,7 @@ mod site;
 mod slow_readers;
 #[cfg(unix)]
 mod small_stack;
+mod start_options;
 #[cfg(target_os = "linux")]
 mod systemd;
 #[cfg(unix)]

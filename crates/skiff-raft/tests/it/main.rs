@@ -13,6 +13,7 @@ mod backups;
 mod callers;
 mod cancelling;
 mod checkpoints;
+mod defaults;
 mod deployment;
 mod divergence;
 mod durable;
