@@ -435,7 +435,8 @@ impl Replica {
         self.raft().is_some_and(is_unused) && self.snapshots.is_genesis_covered()
     }
 
-    /// Whether the state machine may lack committed entries that the log had at start-up.
+    /// Whether the state machine may lack committed entries that the log had at start-up, or that
+    /// the cluster had when this node joined it.
     #[must_use]
     pub const fn is_replaying(&self) -> bool {
         self.replay.is_some()

@@ -497,7 +497,10 @@ impl fmt::Display for Waiting {
                     f,
                     "`{name}` at {address} belongs to instance {instance}, which has not admitted this node yet"
                 )?;
-                if reason.is_empty() { Ok(()) } else { write!(f, ": {reason}") }
+                if reason.is_empty() {
+                    return f.write_str(": it may need an invitation, as by `skiff member add`");
+                }
+                write!(f, ": {reason}")
             }
             // A further voter can enlarge the quorum, which a leader avoids while a voter is down.
             Self::Voters { learner, silent } => {

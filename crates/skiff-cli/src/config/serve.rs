@@ -127,8 +127,8 @@ pub(crate) struct Serve {
     /// Create a single-node cluster in an empty directory; prefer `skiff init`.
     ///
     /// After the loss of a disk, this flag creates a second cluster. It has no effect on a
-    /// directory that holds data.
-    #[arg(long, conflicts_with_all = ["peers", "dev"], help_heading = CLUSTER)]
+    /// directory that holds data, or if --peers lists other nodes.
+    #[arg(long, conflicts_with = "dev", help_heading = CLUSTER)]
     pub(crate) bootstrap: bool,
     /// Run a single in-memory node, for development
     #[arg(long, help_heading = NODE)]

@@ -157,8 +157,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Creates a cluster of one, unless the node is a member already. On an emptied directory this
-    /// creates a second cluster, so a deployment should use [`init`](Self::init) instead.
+    /// Creates a cluster of one, unless the node is a member already or lists other
+    /// [peers](Self::peers). On an emptied directory this creates a second cluster, so a deployment
+    /// should use [`init`](Self::init) instead.
     pub const fn bootstrap(mut self) -> Self {
         self.options.bootstrap = true;
         self
