@@ -223,3 +223,22 @@ test('the index itself, instead of a function, is refused', () => {
   const options = { dataDir: directory(), ...database().options, lastAppliedCommitIndex: 0 };
   assert.throws(() => new Node(options), /options\.lastAppliedCommitIndex is 0: pass a function/);
 });
+
+test('the checkpoint is private, also if an earlier release has left it readable', { skip: process.platform === 'win32' }, async (t) => {
+  const umask = process.umask(0);
+  t.after(() => process.umask(umask));
+  const dataDir = path.join(directory(), 'data');
+  const db = database();
+  const shared = () => ['.', ...fs.readdirSync(dataDir, { recursive: true })].filter((name) => fs.statSync(path.join(dataDir, name)).mode & 0o077);
+  const node = await open(t, dataDir, db);
+  await node.command('a');
+  await node.snapshot();
+  await node.stop();
+  assert(fs.existsSync(checkpointOf(dataDir)));
+  assert.deepStrictEqual(shared(), []);
+
+  fs.chmodSync(checkpointOf(dataDir), 0o644);
+  const restarted = await open(t, dataDir, db);
+  assert(!shared().includes('machine-checkpoint'));
+  await restarted.stop();
+});

@@ -50,7 +50,8 @@ impl GroupCopy {
                 ));
             }
         }
-        let copy = TempDir::with_prefix(format!("skiff-copy-of-group-{group}-"))?;
+        let copy =
+            platform::private_directory(&format!("skiff-copy-of-group-{group}-")).tempdir()?;
         let gap = host.extract(group, copy.path()).map_err(Failure::store)?;
         if let Some(gap) = &gap {
             output::note(format_args!(

@@ -89,8 +89,7 @@ impl LocalCluster {
         extra: Extra,
     ) -> Result<Self, Failure> {
         let (dir, file_system) = filesystem::durable_dir(dir)?;
-        let mut dir = tempfile::Builder::new()
-            .prefix("skiff-")
+        let mut dir = crate::platform::private_directory("skiff-")
             .tempdir_in(&dir)
             .with_context(|| format!("cannot create a temporary directory in {}", dir.display()))?;
         dir.disable_cleanup(keep);

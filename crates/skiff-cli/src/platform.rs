@@ -24,6 +24,15 @@ pub(crate) use self::unix::*;
 #[cfg(windows)]
 pub(crate) use self::windows::*;
 
+/// Builds a temporary directory that only its owner can enter.
+pub(crate) fn private_directory(prefix: &str) -> tempfile::Builder<'_, 'static> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix(prefix);
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder
+}
+
 /// A limit on the process's memory, and the bytes that count towards it.
 pub(crate) struct MemoryLimit {
     pub(crate) name: &'static str,

@@ -145,7 +145,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let usage = "usage: durable_counter ADDRESS DIRECTORY [PEER]...";
     let (address, directory) = (args.next().ok_or(usage)?, args.next().ok_or(usage)?);
-    std::fs::create_dir_all(&directory)?;
+    // redb creates a file that all users can read, so the directory must keep them out.
+    let mut private = std::fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut private, 0o700);
+    private.recursive(true).create(&directory)?;
     let counter = Counter::open(&Path::new(&directory).join("counter.redb"))?;
     let builder =
         Node::builder().state_machine(counter).answer_queries().id(&address).listen(&address);

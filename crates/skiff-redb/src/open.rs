@@ -76,7 +76,7 @@ fn classify<T>(
 
 fn try_open(path: &Path, cache_bytes: usize, health: &Arc<Health>) -> DbResult<RedbKv> {
     // The file is accessible only to its owner.
-    let file = portable::open(&platform::private_file(), path)?;
+    let file = portable::open(&portable::private_file(), path)?;
     // A crash during creation leaves a file that redb would reject, although it never held data.
     if is_unfinished(&file)? {
         file.set_len(0)?;

@@ -1,22 +1,9 @@
-//! File permissions and syncs, which differ between operating systems.
+//! Syncs, which differ between operating systems.
 
-use std::{
-    fs::{File, OpenOptions},
-    io,
-};
+use std::{fs::File, io};
 
 use redb::{StorageBackend, backends::FileBackend};
 use skiff::internal::portable;
-
-/// Options that create a file for its owner only. On Windows the file inherits the access control
-/// list of its directory.
-pub(crate) fn private_file() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(false);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options
-}
 
 /// Syncs the database. On macOS it bypasses redb, whose sync fails without `F_FULLFSYNC`.
 pub(crate) struct Syncer {

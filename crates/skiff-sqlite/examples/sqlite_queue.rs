@@ -85,6 +85,9 @@ impl Application for Queue {
 /// Stores each effect with the cursors before and after it. Two leaders can overlap, but only one
 /// can continue from a cursor.
 async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
+    // SQLite would create a file that all users can read. The temporary file is private.
+    let directory = std::path::absolute(sink)?.with_file_name("");
+    let _may_exist = tempfile::NamedTempFile::new_in(directory)?.persist_noclobber(sink);
     let sink = Connection::open(sink)?;
     sink.execute_batch(
         "PRAGMA journal_mode = WAL;

@@ -1,12 +1,13 @@
 //! File operations that behave alike on all platforms.
 //!
-//! Skiff's crates use these functions in place of the standard library's, for three reasons:
+//! Skiff's crates use these functions in place of the standard library's, for four reasons:
 //!
 //! - On Windows, a virus scanner or a backup program that has a file open can block its renaming
 //!   and removal. Most let go within moments, so these operations are retried.
 //! - On macOS, the standard library syncs with `F_FULLFSYNC`, which network shares can lack. There
 //!   the sync falls back to `fsync`.
 //! - The standard library identifies files only on Unix.
+//! - The standard library creates files that other users can read.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -63,6 +64,33 @@ pub fn open(options: &OpenOptions, path: &Path) -> io::Result<File> {
             opened => return opened,
         }
     }
+}
+
+/// Options that read and write a file, and create it for its owner only. On Windows the file
+/// inherits the access control list of its directory.
+#[must_use]
+pub fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+/// Like [`File::create`], but only the file's owner has access, even if the file existed.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    let file = open(private_file().truncate(true), path)?;
+    make_private(path);
+    Ok(file)
+}
+
+/// Leaves only the owner access to a file, if it exists and its file system has such permissions.
+pub fn make_private(path: &Path) {
+    #[cfg(unix)]
+    let _may_be_unsupported =
+        fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600));
+    #[cfg(not(unix))]
+    let _inherits_from_its_directory = path;
 }
 
 /// Like [`fs::rename`], with retries.

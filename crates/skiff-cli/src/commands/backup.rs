@@ -205,7 +205,8 @@ impl Job<'_> {
             return copied.map_err(|error| self.download_error(&error, &client));
         }
         // The header holds the size and checksum, which are known only after the replay.
-        let dir = tempfile::tempdir()
+        let dir = crate::platform::private_directory("skiff-backup-")
+            .tempdir()
             .context("cannot create a temporary directory; set TMPDIR to a writable directory")?;
         let path = dir.path().join("backup");
         let done = self.to_file(&path).await?;

@@ -166,7 +166,7 @@ impl Directory {
 }
 
 fn write_marker(path: &Path) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    let mut file = portable::create_private(path)?;
     file.write_all(MARKER.as_bytes())?;
     portable::sync_all(&file)
 }

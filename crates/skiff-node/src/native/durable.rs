@@ -21,7 +21,7 @@
 //! The file is emptied before each restore, so an interrupted restore is repeated.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, Write},
     path::{Path, PathBuf},
     thread,
@@ -91,6 +91,8 @@ impl CheckpointFile {
     /// Returns the checkpoint from which a program that reports `index` can resume, if there is one.
     pub(crate) fn open(&self, index: Index) -> Result<Option<Saved>, MachineError> {
         let path = self.directory.join(NAME);
+        // The file holds responses, and 0.1.3 created it for all users to read.
+        portable::make_private(&path);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -142,7 +144,7 @@ impl CheckpointFile {
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         let temporary = self.directory.join(TEMPORARY_NAME);
-        let mut file = File::create(&temporary)?;
+        let mut file = portable::create_private(&temporary)?;
         file.write_all(bytes)?;
         portable::sync_all(&file)?;
         drop(file);
