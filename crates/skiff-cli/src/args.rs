@@ -208,13 +208,15 @@ interrupted backup removes. --timeout limits how long a node may be silent, not 
 Without a quorum, use --local or --data-dir.
 
 With `-`, the backup goes to stdout and the result to stderr. After a failure, the exit code is not
-0 and `skiff restore` rejects the partial output.
+0 and `skiff restore` rejects the partial output. The shell empties the target of `>` even then, so
+write to a new name.
 
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   skiff snapshot inspect orders.backup
   skiff backup /var/backups/skiff --keep 14
-  skiff backup - | gzip > orders.backup.gz")]
+  set -o pipefail; umask 077
+  skiff backup - | gzip > new.gz && mv new.gz orders.backup.gz")]
     Backup(backup::Backup),
 
     /// Create a new single-node instance of the cluster from a backup

@@ -3,6 +3,8 @@
 use std::{
     fs,
     io::{Read, Write},
+    os::unix::fs::PermissionsExt,
+    path::Path,
     process::Stdio,
 };
 
@@ -51,6 +53,67 @@ fn a_backup_passes_through_every_kind_of_pipe() {
     }
     let _restored = shell.serve("r4", &["--no-bootstrap"]);
     shell.stdout("client get b --raw | cmp - value");
+}
+
+/// The manual's shell blocks that redirect a backup, up to the line that gives it its name.
+fn documented_redirections() -> Vec<String> {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let mut scripts = Vec::new();
+    for page in fs::read_dir(docs).unwrap() {
+        let Ok(text) = fs::read_to_string(page.unwrap().path()) else { continue };
+        for block in text.split("```").skip(1).step_by(2) {
+            let lines = block.lines().skip(1).filter(|line| !line.starts_with("gzip -dc"));
+            let script = lines.collect::<Vec<_>>().join("\n");
+            if script.contains("skiff backup - ") {
+                let in_container = "docker compose --file deploy/compose.yaml exec -T a ";
+                scripts.push(script.replace(in_container, "").replace(" --timeout 30s", ""));
+            }
+        }
+    }
+    scripts
+}
+
+#[test]
+fn a_documented_backup_is_private_and_survives_the_next_run_with_the_cluster_down() {
+    let scripts = documented_redirections();
+    assert_eq!(scripts.len(), 3, "{scripts:?}");
+    let (shell, mut node) = backed_up();
+    let run = |at: usize, timeout: &str| {
+        let script = scripts[at].replace("backup - ", &format!("backup - --timeout {timeout} "));
+        let script = format!("umask 022; mkdir -p {at}; cd {at}\n{script}");
+        let succeeded = shell.command(&script).output().unwrap().status.success();
+        let name = if script.contains("gzip") { "orders.backup.gz" } else { "orders.backup" };
+        let file = shell.path(&format!("{at}/{name}"));
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0, "{script}");
+        (succeeded, fs::read(file).unwrap())
+    };
+    let taken: Vec<_> = (0..scripts.len()).map(|at| run(at, "30s")).collect();
+    node.kill();
+    for (at, (succeeded, backup)) in taken.into_iter().enumerate() {
+        assert!(succeeded && !backup.is_empty(), "{}", scripts[at]);
+        assert!(run(at, "100ms") == (false, backup), "{}", scripts[at]);
+    }
+}
+
+#[test]
+fn data_and_backups_are_private_whatever_the_umask() {
+    let (shell, mut node) = backed_up();
+    shell.stdout("umask 0; client backup copy; mkdir -m 700 kept; client backup kept --keep 1");
+    node.kill();
+    shell.stdout(
+        "umask 0
+        skiff backup offline --data-dir n
+        skiff restore copy --data-dir new/r --id r
+        mkdir -m 700 tmp; mkfifo -m 600 out
+        TMPDIR=tmp skiff backup out --data-dir n &
+        { head -c 1 >/dev/null; cp -a tmp temporary; cat >/dev/null; } <out
+        wait $!",
+    );
+    assert_ne!(shell.stdout("find temporary -type f"), "");
+    let shared = shell.stdout(
+        r"find n new copy kept offline temporary \( -perm -g+r -o -perm -o+r -o -perm -o+w \)",
+    );
+    assert_eq!(shared, "");
 }
 
 #[test]
