@@ -213,6 +213,29 @@ mod tests {
 
     use super::*;
 
+    /// Clients repeat a write after "no leader", "server stopped" and "too many requests".
+    #[test]
+    fn a_write_that_may_have_an_effect_times_out() {
+        let position = skiff::EntryPosition::default();
+        let mut errors = vec![
+            CommandError::LeadershipLost { position, leader: None },
+            CommandError::Disconnected,
+            CommandError::ResponseLost,
+        ];
+        for outcome in [Outcome::Unknown, Outcome::AppliedResponseLost] {
+            let superseded = Refusal { code: SUPERSEDED.to_owned(), outcome, ..Refusal::default() };
+            errors.extend([
+                CommandError::Timeout { outcome, position: None },
+                CommandError::Stopped { outcome, position: None },
+                CommandError::Other(Box::new(superseded)),
+            ]);
+        }
+        for error in errors {
+            let status = Status::from(Error::from(error.clone()));
+            assert_eq!(status.message(), "etcdserver: request timed out", "{error:?}");
+        }
+    }
+
     #[test]
     fn a_leader_without_descriptors_is_unavailable_and_not_out_of_space() {
         let message = "too many open files".to_owned();

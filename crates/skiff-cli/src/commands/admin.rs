@@ -120,7 +120,7 @@ async fn leader(client: &Client<Kv>, nodes: &Nodes) -> Option<String> {
 
 fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
     let flags = args.nodes.flags();
-    match (error, &args.to) {
+    let failure = match (error, &args.to) {
         (TransferError::NotLeader { .. } | TransferError::Timeout, _) => Failure::failed(format!(
             "no leader completed the transfer within {:?}; check `skiff status {flags}`",
             args.nodes.timeout
@@ -129,6 +129,10 @@ fn transfer_error(args: &Transfer, error: &TransferError) -> Failure {
             Failure::failed(format!("cannot transfer leadership to `{name}`: {why}"))
         }
         _ => Failure::failed(error),
+    };
+    match error.outcome() {
+        skiff::Outcome::NotApplied => failure,
+        _ => Failure { exit: Exit::Unknown, ..failure },
     }
 }
 
@@ -244,6 +248,21 @@ fn parse_position(text: &str) -> Result<Position, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_transfer_that_may_still_succeed_exits_as_unknown() {
+        let matches = Transfer::augment_args(clap::Command::new("t")).get_matches_from(["t"]);
+        let args = <Transfer as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+        for (error, exit) in [
+            (TransferError::NotLeader { leader: None }, Exit::Failed),
+            (TransferError::Busy { bytes: 1 }, Exit::Failed),
+            (TransferError::Timeout, Exit::Unknown),
+            (TransferError::Disconnected, Exit::Unknown),
+            (TransferError::Stopped, Exit::Unknown),
+        ] {
+            assert_eq!(transfer_error(&args, &error).exit, exit, "{error}");
+        }
+    }
 
     #[test]
     fn position_round_trips_through_its_text_form() {

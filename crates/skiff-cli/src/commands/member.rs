@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skiff::{Address, ChangeError, ChangeRejection, Client, MemberChange, ReadError, Role, Status};
+use skiff::{
+    Address, ChangeError, ChangeRejection, Client, MemberChange, Outcome, ReadError, Role, Status,
+};
 use skiff_kv::Kv;
 
 use crate::{
@@ -251,11 +253,12 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
     let flags = nodes.flags();
     match error {
         // The leader may have started the change, and may still complete it.
-        ChangeError::Timeout { begun: true } | ChangeError::Disconnected => Failure::new(
+        _ if error.outcome() != Outcome::NotApplied => Failure::new(
             Exit::Unknown,
             format!(
-                "{error}. Repeat the command with a longer --timeout to follow its progress, or \
-                 check `skiff member list {flags}`"
+                "{}. Repeat the command with a longer --timeout to follow its progress, or \
+                 check `skiff member list {flags}`",
+                escaped(&error.to_string())
             ),
         ),
         ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(

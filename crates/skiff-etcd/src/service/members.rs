@@ -211,6 +211,8 @@ impl Service {
             }
             Err(_) => return Err(Error::Timeout),
         }
-        Ok(HeaderResponse { header: self.backend.local_header().await? })
+        // The transfer has succeeded, which an error such as "no leader" would deny.
+        let header = self.backend.local_header().await.map_err(|_| Error::Timeout)?;
+        Ok(HeaderResponse { header })
     }
 }

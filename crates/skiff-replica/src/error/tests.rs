@@ -57,6 +57,42 @@ fn every_error_reports_its_outcome() {
     }
 }
 
+/// The only codes that may come with an effect. Callers read every other code as safe to retry.
+const MAY_HAVE_EFFECT: [&str; 10] = [
+    "ETIMEOUT",
+    "ELEADERSHIPLOST",
+    "EDISCONNECTED",
+    "ESTOPPED",
+    "EUNDECODABLE",
+    "ESESSIONEXPIRED",
+    "EACKNOWLEDGED",
+    "ERESPONSELOST",
+    "ENOTTAKEN",
+    // The code of a newer release, in `other`.
+    "ELATER",
+];
+
+#[test]
+fn no_conversion_gives_a_request_with_an_effect_the_code_of_a_refusal() {
+    for (local, outcome) in reasons() {
+        let remote = Refused::from(wire::Refusal::from(local.clone()));
+        assert_eq!(remote.outcome(), outcome, "{local:?}");
+        if outcome == Outcome::NotApplied {
+            continue;
+        }
+        for refused in [local, remote] {
+            for code in [
+                CommandError::from(refused.clone()).code(),
+                ChangeError::from(refused.clone()).code(),
+                SnapshotError::from(refused.clone()).code(),
+                TransferError::from(refused.clone()).code(),
+            ] {
+                assert!(MAY_HAVE_EFFECT.contains(&code), "{refused:?} has the code {code}");
+            }
+        }
+    }
+}
+
 mod change {
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use skiff_replica::{ChangeError, ChangeRejection, transport::Ask};
+use skiff_replica::{ChangeError, ChangeRejection, Outcome, transport::Ask};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -41,6 +41,8 @@ struct Choice<'a> {
     rejected: BTreeMap<&'a str, String>,
     /// The error of the last target that was given up for a refusal or for its silence.
     last_refusal: Option<ChangeError>,
+    /// Whether a leader may have started the replacement, which any later leader can complete.
+    may_have_begun: bool,
 }
 
 /// Why a group has not moved.
@@ -164,7 +166,7 @@ impl<'a> Mover<'a> {
         view: &View,
         choice: &mut Choice<'s>,
     ) -> Result<(), Setback> {
-        let leader = view.leader.as_ref().ok_or(Setback::Transient(NO_LEADER))?;
+        let leader = view.leader.as_ref().ok_or(Setback::Transient(choice.without_leader()))?;
         let is_joint = view.members.iter().any(|it| it.role() == MemberRole::Leaving);
         if is_joint || view.members.iter().all(|it| it.name != self.source) {
             return Err(Setback::Transient(UNFINISHED));
@@ -183,9 +185,14 @@ impl<'a> Mover<'a> {
         let target = self.choose(group, view, choice)?;
         self.start_replica(group, target, choice).await?;
         let Err(error) = client.replace(self.source, &target.host.status.address).await else {
+            choice.may_have_begun = true;
             return Ok(());
         };
+        choice.may_have_begun |= error.outcome() != Outcome::NotApplied;
         match error {
+            ChangeError::NotLeader { .. } => {
+                return Err(Setback::Transient(choice.without_leader()));
+            }
             ChangeError::Other(_) => return Err(Setback::Final(error)),
             ChangeError::Refused { why: ChangeRejection::TooOld, .. } => {
                 choice.reject(target, format!("cannot join group {group}: {error}"));
@@ -307,6 +314,11 @@ impl<'a> Mover<'a> {
 }
 
 impl<'a> Choice<'a> {
+    /// `ENOTLEADER` promises that nothing has changed, so it must not hide an earlier attempt.
+    const fn without_leader(&self) -> ChangeError {
+        if self.may_have_begun { UNFINISHED } else { NO_LEADER }
+    }
+
     fn reject(&mut self, target: &Target<'a>, reason: String) {
         target.reject(reason.clone());
         self.rejected.insert(target.name(), reason);
