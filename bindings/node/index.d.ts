@@ -543,6 +543,8 @@ declare namespace Node {
     outcome?: 'not applied' | 'unknown' | 'applied';
     /** The leader's ID, if known. */
     leader?: string;
+    /** With `ECONFLICT`: the ID of a peer that belongs to a separate cluster. */
+    peer?: string;
     /** The leader's address, if known. */
     leaderAddress?: string;
     /** The command's log entry, if it is known to have been appended. Pass it to `outcome`. */
@@ -1030,6 +1032,11 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   /** Completes once the data directory is free. */
   stop(callback: () => void): void;
   stop(): Promise<void>;
+  /**
+   * Resolves once `stop` has completed, or rejects with the error with which the node has failed.
+   * In built-in mode, a failure that the program does not observe is an unhandled rejection.
+   */
+  stopped(): Promise<void>;
   /** Stops the node at the end of its block: `await using node = new Node()`. */
   [Symbol.asyncDispose](): Promise<void>;
 

@@ -35,12 +35,17 @@ const answer = async (request) => {
   return value;
 };
 
+// A client may repeat a request after 503, so a command that may have been applied gets 504.
+const statusOf = ({ outcome = 'not applied' }) => (outcome === 'not applied' ? 503 : 504);
+
 const server = http.createServer((request, response) => {
   answer(request).then(
     (value) => response.writeHead(value === null ? 404 : 200).end(value),
-    (error) => response.writeHead(503).end(`${error.code}: ${error.message}`),
+    (error) => response.writeHead(statusOf(error)).end(`${error.code}: ${error.message}`),
   );
 });
 
 node.replayed().then(() => server.listen(port, '127.0.0.1', () => console.log('ready')));
-process.once('SIGTERM', () => node.stop().then(() => process.exit()));
+process.once('SIGTERM', () => node.stop());
+// A failure of the node rejects this promise, which ends the process with an error.
+node.stopped().then(() => process.exit());

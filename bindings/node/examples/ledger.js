@@ -19,6 +19,8 @@ const Node = require('skiff-raft');
 const [listen, port, peers] = process.argv.slice(2);
 const name = listen.replace(':', '-');
 
+// SQLite would create files that all users can read.
+process.umask(0o077);
 const db = new Database(`ledger-${name}.db`);
 db.exec(`PRAGMA journal_mode = WAL;
   CREATE TABLE IF NOT EXISTS accounts (name TEXT PRIMARY KEY, balance INTEGER NOT NULL);
@@ -72,12 +74,21 @@ const answer = async (request) => {
   return node.command({ account, amount: Number(await text(request)) });
 };
 
+/** @param {Error & { outcome?: string }} error */
+const statusOf = ({ name, outcome = 'not applied' }) => {
+  if (['RangeError', 'TypeError'].includes(name)) return 400;
+  // A client may repeat a request after 503, so a payment that may have been applied gets 504.
+  return outcome === 'not applied' ? 503 : 504;
+};
+
 const server = http.createServer((request, response) => {
   answer(request).then(
     (balance) => response.end(`${balance}\n`),
-    (error) => response.writeHead(['RangeError', 'TypeError'].includes(error.name) ? 400 : 503).end(`${error.message}\n`),
+    (error) => response.writeHead(statusOf(error)).end(`${error.message}\n`),
   );
 });
 
 node.replayed().then(() => server.listen(Number(port), '127.0.0.1', () => console.log('ready')));
-process.once('SIGTERM', () => node.stop().then(() => process.exit()));
+process.once('SIGTERM', () => node.stop());
+// A failure of the node rejects this promise, which ends the process with an error.
+node.stopped().then(() => process.exit());

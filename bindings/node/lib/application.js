@@ -57,6 +57,7 @@ const { promised, wait } = require('./wait');
  * @property {(consistency: check.Consistency, timeout: number) => import('./wait').Start<void>} barrier
  * @property {(look: () => unknown) => Promise<unknown>} look Runs a function between two commands.
  * @property {() => Promise<void>} replayed
+ * @property {import('./observers')} observers
  * @property {() => string | undefined} [replayProgress] Describes a replay that has a leader.
  * @property {(from: number | string) => FeedSource} openFeed Takes an index or a cursor.
  * @property {() => string} cursor
@@ -123,11 +124,13 @@ const methods = {
     const { backend } = this.engine;
     const explain = () => backend.replayProgress?.() ?? 'the log is not replayed yet, which needs a leader';
     const limits = { ...check.limits(options), lifetime: backend.membership, explain };
-    await wait(promised(() => backend.replayed()), limits);
+    await backend.observers.during(wait(promised(() => backend.replayed()), limits));
   },
 
   async whileLeader(task, options) {
-    return whileLeader(this.engine.backend, check.callable('task', task), check.options(options, ['signal']).signal);
+    const { backend } = this.engine;
+    const { signal } = check.options(options, ['signal']);
+    return backend.observers.during(whileLeader(backend, check.callable('task', task), signal));
   },
 
   feed(from, options) {

@@ -8,7 +8,7 @@ const { Notifier, aborted, sharedController } = require('./wait');
 /** @import { Backend } from './application' */
 /** @typedef {(leadership: { token: number, signal: AbortSignal }) => unknown} Task */
 
-const INTERRUPTIONS = ['ENOTLEADER', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'];
+const INTERRUPTIONS = ['ENOTLEADER', 'ELEADERSHIPLOST', 'ESTOPPED', 'ETIMEOUT', 'EDISCONNECTED'];
 
 /** Tracks whether this node leads with a state machine that has caught up. */
 class Leadership extends Notifier {

@@ -22,7 +22,7 @@ const DRAIN_TIMEOUT = 1000;
 const USABLE = 0.9;
 const RENEWALS_PER_TTL = 4;
 const RETRY_DELAY = 50;
-const TRANSIENT = ['ENOTLEADER', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY', 'ENOTREPLAYED', 'ESESSIONEXPIRED'];
+const TRANSIENT = ['ENOTLEADER', 'ELEADERSHIPLOST', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY', 'ENOTREPLAYED', 'ESESSIONEXPIRED'];
 
 /** Returns a function that gives the milliseconds since this call. */
 const stopwatch = () => {

@@ -4,6 +4,7 @@ const { NO_INSTANCE, START } = require('./cursor');
 const { failure } = require('./failure');
 const { Leadership } = require('./leadership');
 const Membership = require('./membership');
+const Observers = require('./observers');
 const { Responses } = require('./results');
 const StateMachine = require('./state-machine');
 const { STALL_TIMEOUT } = require('./stuck-run');
@@ -44,6 +45,7 @@ class NativeBackend {
   constructor(engine, features) {
     this.#engine = engine;
     this.node = engine.node;
+    this.observers = new Observers(this.node);
     this.machine = new StateMachine(this.node.options, features, this.node);
     this.responses = new Responses(this.progress, this.lifetime, (message, code) => this.node.warn(message, code));
   }
@@ -51,6 +53,12 @@ class NativeBackend {
   role() {
     const { name } = this.node.state;
     return name === 'follower' && this.isLearner ? 'learner' : name;
+  }
+
+  /** @returns {string | undefined} */
+  leaderAddress() {
+    const { id, address, leader, peers } = this.node;
+    return leader === id ? address : peers.find((/** @type {{ name?: string }} */ peer) => leader && peer.name === leader)?.address;
   }
 
   watchLeadership() {

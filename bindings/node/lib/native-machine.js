@@ -27,6 +27,7 @@ const spent = require('./turn');
  * @property {(index: number) => void} applied
  * @property {(index: number) => void} restored
  * @property {(index: number, original: { value: unknown } | { error: Error }) => void} keep
+ * @property {(indices: number[], answers: string[]) => void} keepBatch
  * @property {(error: Error) => boolean} failed Returns whether to retry the command.
  * @property {(message: string, code: string) => void} warn
  */
@@ -76,7 +77,9 @@ class NativeMachine {
 
   /** @param {Batch} batch */
   async apply(batch) {
+    /** @type {string[]} */
     const answers = [];
+    this.#host.keepBatch(batch.indices, answers);
     const deadline = monotonicNow() + BATCH_TIME;
     for (let at = 0; at < batch.indices.length; at++) {
       // The addon sends the other commands again, after it has delivered these results.

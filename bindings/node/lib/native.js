@@ -6,6 +6,7 @@ const { LOCK_MARKER } = require('./encoding');
 const { explain, explainFields, explainStatus } = require('./explain');
 const { failure, notLeader } = require('./failure');
 const { addonOptions } = require('./feature-options');
+const resolvingDoubt = require('./in-doubt');
 const initialId = require('./initial-id');
 const Jobs = require('./jobs');
 const NativeBackend = require('./native-backend');
@@ -38,6 +39,7 @@ class Native {
       applied: (index) => this.applied({ from: index, to: index }),
       restored: (index) => this.backend.progress.advance(index),
       keep: (index, original) => this.backend.responses.keep(index, original),
+      keepBatch: (indices, answers) => this.backend.responses.keepBatch(indices, answers),
       failed: (error) => {
         if (!node.halted) node.report(error);
         return !node.halted;
@@ -110,10 +112,12 @@ class Native {
       done(notLeader());
       return () => {};
     }
+    const isLock = text.startsWith(LOCK_MARKER);
     // Lock waiters leave their queues after `stop`.
-    const isDraining = this.stopped && text.startsWith(LOCK_MARKER);
+    const isDraining = this.stopped && isLock;
     const send = (answered) => this.request(answered, (token) => this.enqueue(token, text, timeout), isDraining);
-    return this.backend.responses.request(send, done);
+    // A lock's commands are idempotent, and its holder repeats them at once.
+    return this.backend.responses.request(isLock ? send : resolvingDoubt(this, send, timeout), done);
   }
 
   // Callers that resume together submit their commands before this microtask runs.
@@ -369,6 +373,7 @@ class Native {
   }
 
   alert({ code, message }) {
+    this.hasLostStore ||= code === 'ESTORE';
     if (!this.stopped) this.node.report(failure(explain(message), code));
   }
 
@@ -399,6 +404,8 @@ class Native {
 
   failed({ code, message, cause }) {
     this.broken = failure(explain(message), code, cause && { cause: new Error(explain(cause)) });
+    // This comes first, because the end of the node also ends the waits that observe it.
+    this.backend.observers.failed(this.broken);
     if (this.node.loaded) this.node.enterStopped(true);
     this.node.end();
     if (!this.stopped) this.node.report(this.broken);

@@ -193,7 +193,7 @@ Node.prototype.ready = async function ready(limits) {
       unsubscribe();
     };
   };
-  return wait(start, { ...checkArgument.limits(limits), explain });
+  return this.engine.backend.observers.during(wait(start, { ...checkArgument.limits(limits), explain }));
 };
 
 // The events of this node, for `for await`.
@@ -206,6 +206,7 @@ Node.prototype.stop = function stop(done) {
   if (typeof done !== 'function') throw new TypeError('callback must be a function');
   // Also for a repeated call: a run may await a stop that is already waiting for the run.
   exemptFromStop(this);
+  this.engine.backend.observers.notice();
   if (!this.ending) {
     // This is set first, because a listener may call `stop` again.
     let stopped;
@@ -217,6 +218,16 @@ Node.prototype.stop = function stop(done) {
     });
   }
   this.ending.then(() => done());
+};
+
+// Resolves once `stop` has completed. Rejects as soon as the node fails, with that failure.
+Node.prototype.stopped = async function stopped() {
+  this.engine.backend.observers.notice();
+  await this.ended;
+  if (!this.engine.broken) await this.ending;
+  // The node may also fail during its shutdown. With providers, a fatal error stops it.
+  const error = this.engine.broken ?? this.engine.fatal;
+  if (error) throw error;
 };
 
 // Enters the final state, once. With `announce`, emits the events of a state change.
@@ -240,7 +251,7 @@ Node.prototype.tell = function (...event) {
   tell(() => this.emit(...event));
 };
 
-// An error that nobody listens for is a warning, and not the end of the process.
+// An error that nobody listens for is a warning. `Observers` decides whether a failure also ends the process.
 Node.prototype.report = function report(error) {
   if (this.listenerCount('error') > 0) this.tell('error', error);
   else this.warn(error?.message ?? String(error), error?.code);
@@ -254,6 +265,6 @@ Node.prototype.warn = function warn(message, code) {
   process.emitWarning(`node ${this.id ?? `in ${this.options.dataDir}`}: ${message}`, { type: 'SkiffWarning', code });
 };
 
-showCallers(Node.prototype, ['command', 'compare', 'backup', 'status', 'leave', 'ready', 'reloadTls', 'replaceTls']);
+showCallers(Node.prototype, ['command', 'compare', 'backup', 'status', 'leave', 'ready', 'stopped', 'reloadTls', 'replaceTls']);
 
 module.exports = Node;

@@ -31,7 +31,8 @@ class Original {
     this.backend = new ProviderBackend(this, features);
     this.persistence = options.persistence ? watchCallbacks(node) : memory((entry, index) => this.backend.apply(entry, index));
     if (options.transport && options.noopCommand != null) this.noop = encodeCommand(options.noopCommand, encodingOf(options));
-    this.core = new Core({ ...pick(options), id: node.id, seed: Math.random(), keepsHistory: this.backend.isStandalone });
+    const mode = { mayHavePeers: Boolean(options.transport), keepsHistory: this.backend.isStandalone };
+    this.core = new Core({ ...pick(options), ...mode, id: node.id, seed: Math.random() });
     this.jobs = new Jobs(this, () => this.wait());
     this.machine = new Machine(this);
     // What `saveMeta` is given: one object, which grows in place.
@@ -126,8 +127,9 @@ class Original {
 
   command(text, timeout, done) {
     this.backend.requested();
-    if (this.stopped || this.node.state.name !== 'leader') {
-      done(this.stopped ? this.backend.lifetime.error('not applied') : notLeader(this.leader));
+    const refusal = this.refusal();
+    if (refusal) {
+      done(refusal);
       return () => {};
     }
     const token = ++this.numbers;
@@ -142,6 +144,13 @@ class Original {
     this.commands.set(token, { done, timer: setTimeout(late, timeout) });
     this.jobs.run(this.core.command(token, text));
     return cancel;
+  }
+
+  // Why the node takes no command now, if it takes none.
+  refusal() {
+    if (this.stopped) return this.backend.lifetime.error('not applied');
+    if (this.separation) return failure(this.separation, 'ECONFLICT', { outcome: 'not applied' });
+    if (this.node.state.name !== 'leader') return notLeader(this.leader);
   }
 
   stop(done) {
@@ -241,7 +250,7 @@ class Original {
   }
 
   refuse({ token, code, message, leader, outcome }) {
-    this.settle(token, code === 'ENOTLEADER' ? notLeader(leader, outcome) : failure(message, code, { outcome }));
+    this.settle(token, code === 'ENOTLEADER' ? notLeader(leader) : failure(message, code, { outcome }));
   }
 
   call({ peer: number, call: id, kind, arguments: args }) {
@@ -335,16 +344,24 @@ class Original {
     this.node.report(failure(message, 'ECONFLICT', { leader }));
   }
 
+  separate({ peer }) {
+    const problem = `this node and ${peer} belong to separate clusters, because a node has committed commands before it joined its peers`;
+    const remedy = 'keep the data of one cluster, empty the other nodes, and restart all; call join right after construction';
+    this.separation = `${problem}: ${remedy}`;
+    this.node.report(failure(this.separation, 'ECONFLICT', { peer }));
+  }
+
   slowSave() {
     this.node.tell('slow save');
   }
 
   halt({ message }) {
+    this.fatal = failure(message, 'ESTOPPED');
     this.node.enterStopped(true);
     this.node.stop();
     // An earlier `stop` may still wait for a leader task.
     this.node.end();
-    this.node.report(failure(message, 'ESTOPPED'));
+    this.node.report(this.fatal);
   }
 }
 

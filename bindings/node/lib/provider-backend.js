@@ -5,6 +5,7 @@ const { Leadership } = require('./leadership');
 const LocalFeed = require('./local-feed');
 const LocalTimer = require('./local-timer');
 const Membership = require('./membership');
+const Observers = require('./observers');
 const StateLock = require('./state-lock');
 const StateMachine = require('./state-machine');
 const submit = require('./submit');
@@ -52,6 +53,7 @@ class ProviderBackend {
     this.#engine = engine;
     this.#features = features;
     this.node = node;
+    this.observers = new Observers(node);
     this.isStandalone = !node.options.transport && !node.options.persistence;
     this.machine = new StateMachine(node.options, features, node);
     this.#feed = new LocalFeed((from, through) => engine.core.history(from, through), this.progress, this.machine.items);

@@ -23,13 +23,12 @@ const toError = ({ code, message, outcome, leader, leaderAddress, position, firs
   const more = {
     outcome: outcome ?? undefined,
     leaderAddress: leaderAddress || undefined,
+    ...(leader && { leader }),
     ...(position && { position }),
     ...(first && { first }),
   };
   const error = failure(explain(message), code, more);
-  // The 2014 API has one code for both.
-  const isNotLeader = code === 'ENOTLEADER' || code === 'ELEADERSHIPLOST';
-  return isNotLeader ? Object.assign(notLeader(leader), more, { cause: error }) : error;
+  return code === 'ENOTLEADER' ? Object.assign(notLeader(leader), more, { cause: error }) : error;
 };
 
 module.exports = toError;

@@ -126,7 +126,7 @@ const decodeResponse = (stored, outcome) => {
       const field = decode(JSON.parse(text));
       Object.defineProperty(error, key, { value: field, configurable: true, enumerable: true, writable: true });
     }
-    return { error: Object.assign(error, outcome && { outcome }), index: response.index };
+    return { error: outcome ? judged(error, outcome) : error, index: response.index };
   } catch (cause) {
     const message = `the result cannot be read: ${/** @type {Error} */ (cause).message}`;
     return { error: failure(message, 'EUNDECODABLE', { cause, ...(outcome && { outcome }) }) };
@@ -140,7 +140,7 @@ const decodeResponse = (stored, outcome) => {
 const indexed = ({ result, index }) => {
   if (index !== undefined) return { result, index };
   const message = 'the command was applied, but the leader does not report its index: upgrade it';
-  throw failure(message, 'EUPGRADE', { outcome: 'applied' });
+  throw failure(message, 'ERESPONSELOST', { outcome: 'applied' });
 };
 
 /** Delivers responses to a node's own callers, with the originals of inexact results and of errors. */
@@ -149,6 +149,8 @@ class Responses {
   #originals = new Map();
   /** @type {Map<number, number>} Counts the commands in flight by the index applied before them, oldest first. */
   #pending = new Map();
+  /** @type {{ indices: number[], answers: string[] }[]} The batches since the oldest command in flight. */
+  #batches = [];
   #progress;
   #lifetime;
   #warn;
@@ -170,6 +172,27 @@ class Responses {
    */
   keep(index, original) {
     if (this.#pending.size > 0) this.#originals.set(index, original);
+  }
+
+  /**
+   * Keeps a batch's responses for the commands in flight, whose leader may be lost before it answers.
+   * @param {number[]} indices
+   * @param {string[]} answers Grows while the batch is applied.
+   */
+  keepBatch(indices, answers) {
+    if (this.#pending.size > 0) this.#batches.push({ indices, answers });
+  }
+
+  /**
+   * This node's own response to a command in flight, as parsed JSON, if it has applied the entry.
+   * @param {number} index
+   * @returns {unknown}
+   */
+  at(index) {
+    // A batch that has ended early shares its last indices with the next one.
+    const batch = this.#batches.findLast(({ indices }) => indices[0] <= index);
+    const answer = batch?.answers[batch.indices.indexOf(index)];
+    return answer && JSON.parse(answer);
   }
 
   /**
@@ -228,15 +251,15 @@ class Responses {
   }
 
   /**
-   * Also drops the originals that are older than every command in flight.
+   * Also drops the originals and the batches that are older than every command in flight.
    * @param {number} after
    */
   #release(after) {
     const left = (this.#pending.get(after) ?? 0) - 1;
     if (left > 0) return void this.#pending.set(after, left);
     this.#pending.delete(after);
-    if (this.#originals.size === 0) return;
     const [oldest = Infinity] = this.#pending.keys();
+    while (this.#batches[0]?.indices.every((index) => index <= oldest)) this.#batches.shift();
     for (const index of this.#originals.keys()) {
       if (index > oldest) break;
       this.#originals.delete(index);

@@ -161,10 +161,10 @@ test('a peer that did not answer once is called again', async (t) => {
 
 test('a leader that steps down calls back for its commands', async (t) => {
   const answer = (peer, type, args, done) => type === 'RequestVote' && done(null, agree(type, args.term));
-  const { node, append } = await follower(t, { ...IMPATIENT, answer });
+  const { node, append, entry } = await follower(t, { ...IMPATIENT, answer });
   await heard(node, 'leader');
-  const refused = assert.rejects(node.command('x'), { code: 'ENOTLEADER', leader: 'A', outcome: 'unknown' });
-  await append('A', 9, 0, 0, []);
+  const refused = assert.rejects(node.command('x'), { code: 'ENOTLEADER', leader: 'A', outcome: 'not applied' });
+  await append('A', 9, 0, 0, [entry(9, 'y')], 1);
   await refused;
 });
 

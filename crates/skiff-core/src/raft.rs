@@ -190,6 +190,14 @@ impl Raft {
         is_appended
     }
 
+    /// Makes a leader a follower in its term, for a driver that knows of another leader of that
+    /// term. Only nodes with different [fixed memberships](Input::SetMembership) can elect two.
+    pub fn resign(&mut self, now: Instant) {
+        if self.is_leader() {
+            self.advance(now, Self::step_down);
+        }
+    }
+
     /// Runs one step at `now`, and the checks that follow every step.
     fn advance(&mut self, now: Instant, step: impl FnOnce(&mut Self)) {
         let before = self.local.config.check_invariants.then(|| PreviousState::of(self));

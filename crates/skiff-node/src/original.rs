@@ -27,6 +27,8 @@ pub struct OriginalOptions {
     pub max_election_timeout: f64,
     /// The maximum number of outstanding calls per connection.
     pub calls_at_once: u32,
+    /// Whether the node has a transport.
+    pub may_have_peers: bool,
     /// The seed for randomised timeouts.
     pub seed: f64,
     /// Whether to keep committed commands for feeds, with their log times.
@@ -58,6 +60,7 @@ impl Original {
             min_election_timeout: nanos(options.min_election_timeout),
             max_election_timeout: nanos(options.max_election_timeout),
             calls_at_once: options.calls_at_once.try_into().unwrap_or(usize::MAX),
+            may_have_peers: options.may_have_peers,
             seed: options.seed.to_bits(),
         };
         let history = options.keeps_history.then(History::default);

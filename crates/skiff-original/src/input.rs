@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use skiff_core::{Entry as CoreEntry, Index, LogTime, Payload, Term};
 
-use crate::message::{Answer, Entry, Question};
+use crate::{
+    lone::{LoneTerm, LoneTerms},
+    message::{Answer, Entry, Question},
+};
 
 /// A node's configuration. All durations are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +22,8 @@ pub struct Settings {
     /// The maximum number of outstanding calls per connection. Transports without request IDs need
     /// 1, as in the 2014 library.
     pub calls_at_once: usize,
+    /// Whether peers can be added. Only then does the node record its [lone terms](LoneTerm).
+    pub may_have_peers: bool,
     /// The seed for randomised timeouts. Use a different value at each start.
     pub seed: u64,
 }
@@ -42,12 +47,16 @@ pub struct Log {
     pub(crate) entries: Vec<CoreEntry>,
     /// The first index of each term.
     pub(crate) terms: Vec<(Index, Term)>,
+    pub(crate) lone_terms: LoneTerms,
 }
 
 impl Extend<Entry> for Log {
     fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
-        for entry in entries {
+        for mut entry in entries {
             let index = self.entries.last().map_or(Index(1), |last| last.index.next());
+            if let Some(leader) = entry.lone_leader.take() {
+                self.lone_terms.record(LoneTerm { term: entry.term, index: index.0, leader });
+            }
             let entry = core_entry(index, entry, Term(0));
             if self.terms.last().is_none_or(|(_, term)| *term != entry.term) {
                 self.terms.push((index, entry.term));
@@ -80,7 +89,8 @@ pub enum Input {
         name: String,
     },
     /// Proposes a command. The result is [`Apply`](crate::Output::Apply) or
-    /// [`Refused`](crate::Output::Refused).
+    /// [`Refused`](crate::Output::Refused). If leadership is lost meanwhile, the result comes once a
+    /// later leader has committed the entry or ruled it out.
     Command {
         /// The request ID, chosen by the driver.
         token: u64,

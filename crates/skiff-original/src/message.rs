@@ -8,6 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, se
 use serde_json::value::RawValue;
 use thiserror::Error;
 
+use crate::lone::LoneTerm;
+
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
@@ -38,6 +40,10 @@ pub struct RequestVote {
     /// The term of the last entry.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub last_log_term: Option<u64>,
+    /// The terms of the caller's log in which a node has committed alone. An extension of the
+    /// protocol, which other implementations ignore.
+    #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
+    pub lone_terms: Vec<LoneTerm>,
 }
 
 /// The arguments of `AppendEntries`.
@@ -62,6 +68,10 @@ pub struct AppendEntries {
     /// The leader's commit index.
     #[serde(deserialize_with = "number", skip_serializing_if = "Option::is_none")]
     pub leader_commit: Option<u64>,
+    /// The terms of the caller's log in which a node has committed alone. An extension of the
+    /// protocol, which other implementations ignore.
+    #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
+    pub lone_terms: Vec<LoneTerm>,
 }
 
 /// A log entry, as sent and as saved.
@@ -74,6 +84,9 @@ pub struct Entry {
     #[serde(default, deserialize_with = "raw", serialize_with = "serialize_raw")]
     #[serde(skip_serializing_if = "Bytes::is_empty")]
     pub command: Bytes,
+    /// In the saved first entry of a [lone term](LoneTerm): the ID of that term's leader.
+    #[serde(default, rename = "loneLeader", skip_serializing_if = "Option::is_none")]
+    pub lone_leader: Option<String>,
 }
 
 /// The reply to either call.
@@ -108,6 +121,13 @@ impl Question {
         match self {
             Self::RequestVote(_) => "RequestVote",
             Self::AppendEntries(_) => "AppendEntries",
+        }
+    }
+
+    pub(crate) const fn lone_terms_mut(&mut self) -> &mut Vec<LoneTerm> {
+        match self {
+            Self::RequestVote(request) => &mut request.lone_terms,
+            Self::AppendEntries(request) => &mut request.lone_terms,
         }
     }
 
@@ -146,8 +166,10 @@ fn number_or_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::
     number(deserializer).map(Option::unwrap_or_default)
 }
 
-/// Reads a list of entries, with `null` as the empty list.
-fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+/// Reads a list, with `null` as the empty list.
+fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 

@@ -9,20 +9,21 @@
 //! as an Append. The core requests a save. Once the save is durable, the core emits `Matched`,
 //! which `IncomingCalls` turns into a successful reply to each call that the match covers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use skiff_core::{
-    Append, Apply, Config, Entry as CoreEntry, Fault, HardState, Index, Input as CoreInput,
-    Instant, LoadError, LogTime, Membership, Message, NodeId, Options, Output as CoreOutput,
-    Payload, Position, Raft, Recovered, Reject, Round, StartError, StateName, Term, Token, Write,
-    WriteId,
+    Append, Apply, CommitStatus, Config, Entry as CoreEntry, Fault, HardState, Index,
+    Input as CoreInput, Instant, LoadError, LogTime, Membership, Message, NodeId, Options,
+    Output as CoreOutput, Payload, Position, Raft, Recovered, Reject, Round, StartError, StateName,
+    Term, Token, Write, WriteId,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     incoming::{CallKind, IncomingCalls, PendingCall, error_reply},
     input::{Input, Log, Saved, Settings, core_entry},
-    message::{AppendEntries, Question, RequestVote},
+    lone::{LoneTerm, LoneTerms},
+    message::{AppendEntries, Entry, Question, RequestVote},
     outgoing::{OutgoingCalls, wire_entry},
     output::{Event, Output, Refused, Save, Unanswered},
 };
@@ -58,6 +59,13 @@ pub struct Node {
     appends: u64,
     /// When the next `Event::Heartbeat` is due.
     heartbeat_at: Instant,
+    /// The entries of the commands that were uncommitted when leadership ended, by token.
+    in_doubt: BTreeMap<u64, Position>,
+    lone_terms: LoneTerms,
+    /// The latest term in which this node was elected without peers.
+    elected_alone: Option<Term>,
+    /// The peers that belong to a separate cluster.
+    separate: BTreeSet<NodeId>,
     outputs: VecDeque<Output>,
 }
 
@@ -94,7 +102,7 @@ impl Node {
         let Saved { term, voted_for, log, applied } = saved;
         let own_id = id_of(&settings.id);
         let voted_for = voted_for.map(|name| NamedNode { id: id_of(&name), name });
-        let Log { entries: recovered, terms } = log;
+        let Log { entries: recovered, terms, lone_terms } = log;
         let hard_state =
             HardState { term: Term(term), vote: voted_for.as_ref().map(|node| node.id) };
         let state = Recovered {
@@ -120,6 +128,10 @@ impl Node {
             last_call: 0,
             appends: 0,
             heartbeat_at: now,
+            in_doubt: BTreeMap::new(),
+            lone_terms,
+            elected_alone: None,
+            separate: BTreeSet::new(),
             outputs: VecDeque::new(),
         })
     }
@@ -133,8 +145,12 @@ impl Node {
                 let token = Token(token);
                 let payload = Payload::Command(command);
                 self.step_core(CoreInput::Propose { token, payload, time: LogTime::ZERO });
+                self.record_lone_term();
             }
-            Input::Cancelled { token } => self.step_core(CoreInput::Cancel { token: Token(token) }),
+            Input::Cancelled { token } => {
+                self.in_doubt.remove(&token);
+                self.step_core(CoreInput::Cancel { token: Token(token) });
+            }
             Input::Called { peer, call, question } => match question {
                 Question::RequestVote(request) => self.on_request_vote(peer, call, request),
                 Question::AppendEntries(request) => self.on_append_entries(peer, call, request),
@@ -185,6 +201,7 @@ impl Node {
             if self.raft.durable_hard_state().term == self.raft.term() {
                 self.outputs.extend(self.incoming.reject_stale(self.raft.term()));
             }
+            self.refuse_ruled_out();
             if self.outputs.is_empty() {
                 return self.next_call();
             }
@@ -229,6 +246,29 @@ impl Node {
         self.step_core(CoreInput::SetMembership { membership: Box::new(membership) });
     }
 
+    /// Records the current term if a leader without peers has just appended its first entry.
+    fn record_lone_term(&mut self) {
+        let Position { term, index } = self.raft.last();
+        let is_alone = self.settings.may_have_peers && self.outgoing.is_empty();
+        if is_alone && self.raft.is_leader() && term == self.raft.term() {
+            let leader = self.settings.id.clone();
+            self.lone_terms.record(LoneTerm { term: term.0, index: index.0, leader });
+        }
+    }
+
+    /// Rejects this call and all later ones of a peer that belongs to a separate cluster. The node
+    /// keeps calling that peer, which learns of the separation in the same way.
+    fn reject_separate(&mut self, call: u64, from: NodeId, peer: String) {
+        if self.separate.insert(from) {
+            self.outputs.push_back(Output::Event(Event::Separate { peer }));
+        }
+        self.outputs.push_back(error_reply(call, Unanswered::Separate));
+    }
+
+    fn is_separate(&self, from: NodeId, lone_terms: &[LoneTerm]) -> bool {
+        self.separate.contains(&from) || self.lone_terms.contradict(lone_terms, &self.raft)
+    }
+
     /// Handles all timers that are due: those of incoming calls, outgoing calls and the core.
     fn on_timeout(&mut self) {
         let now = self.now;
@@ -267,6 +307,9 @@ impl Node {
         if from == self.raft.id() {
             return self.outputs.push_back(error_reply(call, Unanswered::SameId));
         }
+        if self.is_separate(from, &request.lone_terms) {
+            return self.reject_separate(call, from, name);
+        }
         let term = Term(request.term.unwrap_or_default());
         let last = match request.last_log_index {
             None | Some(0) => Position::ZERO,
@@ -286,6 +329,9 @@ impl Node {
         let (from, name) = self.caller(peer, request.leader_id);
         if from == self.raft.id() {
             return self.outputs.push_back(error_reply(call, Unanswered::SameId));
+        }
+        if self.is_separate(from, &request.lone_terms) {
+            return self.reject_separate(call, from, name);
         }
         let term = Term(request.term.unwrap_or_default());
         let prev = match request.prev_log_index.map(Index) {
@@ -308,11 +354,31 @@ impl Node {
         if !terms.is_sorted() {
             return self.outputs.push_back(error_reply(call, Unanswered::Disordered));
         }
+        // Nodes that were elected alone can meet as leaders of one term. Their logs can be merged
+        // only if at most one of them has entries of that term.
+        if self.raft.is_leader() && self.raft.term() == term && self.elected_alone == Some(term) {
+            let has_entries = self.raft.last().term == term;
+            let caller_has_entries = entries.last().map_or(prev.term, |last| last.term) == term;
+            if has_entries && caller_has_entries {
+                return self.reject_separate(call, from, name);
+            }
+            if !has_entries {
+                self.raft.resign(self.now);
+            }
+            // A follower keeps its first leader of a term, so that must be the one with entries.
+            if !caller_has_entries {
+                return self.outputs.push_back(error_reply(call, Unanswered::SecondLeader));
+            }
+        }
         // A deposed leader may legitimately have conflicting entries. That leader gets the usual
         // rejection, whose newer term makes it step down.
         if term >= self.raft.term()
             && let Some(index) = self.conflict(prev, &entries)
         {
+            let own_term = self.raft.term_at(index).unwrap_or_default();
+            if self.lone_terms.get(own_term).is_some() {
+                return self.reject_separate(call, from, name);
+            }
             self.outputs.push_back(Output::Event(Event::Conflict { leader: name, index: index.0 }));
             return self.outputs.push_back(error_reply(call, Unanswered::Conflict));
         }
@@ -327,6 +393,7 @@ impl Node {
         let append = Append { seq, round, prev, entries, commit };
         self.step_core(CoreInput::Message { from, term, message: Message::Append(append) });
         if self.raft.leader() == Some(from) && self.raft.term() == term {
+            self.lone_terms.adopt(request.lone_terms, &self.raft);
             self.leader = Some(NamedNode { id: from, name });
             self.outputs.push_back(Output::Event(Event::TimerReset));
         }
@@ -335,7 +402,7 @@ impl Node {
     /// The first index at which an Append conflicts with a committed entry. The core would stop
     /// with a fatal error, but the log of a peer that runs the 2014 library may have diverged.
     fn conflict(&self, prev: Position, entries: &[CoreEntry]) -> Option<Index> {
-        let committed = self.raft.committed();
+        let committed = self.raft.committed().max(self.lone_terms.committed());
         let conflicts = |position: &Position| {
             let local_term = self.raft.term_at(position.index);
             position.index <= committed && local_term.is_some_and(|term| term != position.term)
@@ -356,10 +423,11 @@ impl Node {
         self.outgoing.iter_mut().for_each(|calls| calls.drop_stale(term, state));
         let Settings { id, calls_at_once, .. } = &self.settings;
         let mut peers = self.outgoing.iter_mut().enumerate();
-        let (peer, question) = peers.find_map(|(peer, calls)| {
+        let (peer, mut question) = peers.find_map(|(peer, calls)| {
             calls.next_call(call, now, *calls_at_once, id).map(|question| (peer, question))
         })?;
         self.last_call = call;
+        *question.lone_terms_mut() = self.lone_terms.to_vec();
         Some(Output::Call { peer, call, question })
     }
 
@@ -370,12 +438,12 @@ impl Node {
                 let result = self.load(from, to, bytes_max);
                 self.step_core(CoreInput::Loaded { load, result });
             }
-            CoreOutput::Apply(Apply { entries, tokens }) => self.outputs.push_back(Output::Apply {
-                first: entries.first().map_or(0, |entry| entry.index.0),
-                entries: entries.into_iter().map(wire_entry).collect(),
-                tokens: tokens.into_iter().map(|(index, token)| (index.0, token.0)).collect(),
-            }),
+            CoreOutput::Apply(batch) => self.apply(batch),
             CoreOutput::Send { to, term, message } => self.send(to, term, message),
+            // A later leader may still commit the entry, so the caller waits for that decision.
+            CoreOutput::Rejected { token, reason: Reject::LeadershipLost { position, .. } } => {
+                self.in_doubt.insert(token.0, position);
+            }
             CoreOutput::Rejected { token, reason } => {
                 let reason = self.translate_rejection(&reason);
                 self.outputs.push_back(Output::Refused { token: token.0, reason });
@@ -388,6 +456,47 @@ impl Node {
             | CoreOutput::ReadReady { .. }
             | CoreOutput::Done { .. } => {}
         }
+    }
+
+    /// Emits a committed batch, which also completes the commands in doubt whose entries it has.
+    fn apply(&mut self, Apply { entries, tokens }: Apply) {
+        let first = entries.first().map_or(0, |entry| entry.index.0);
+        let end = first + entries.len() as u64;
+        let mut tokens: Vec<_> =
+            tokens.into_iter().map(|(index, token)| (index.0, token.0)).collect();
+        self.in_doubt.retain(|token, position| {
+            let is_in_batch = (first..end).contains(&position.index.0)
+                && self.raft.commit_status(*position) == CommitStatus::Applied;
+            if is_in_batch {
+                tokens.push((position.index.0, *token));
+            }
+            !is_in_batch
+        });
+        tokens.sort_unstable();
+        let entries = entries.into_iter().map(wire_entry).collect();
+        self.outputs.push_back(Output::Apply { first, entries, tokens });
+    }
+
+    /// Refuses the commands in doubt that no leader can commit any more. It is not enough that this
+    /// node has truncated an entry: another node that has it can still be elected.
+    fn refuse_ruled_out(&mut self) {
+        if self.in_doubt.is_empty() {
+            return;
+        }
+        let reason = Refused::NotLeader { leader: self.leader().map(ToOwned::to_owned) };
+        self.in_doubt.retain(|token, position| {
+            let is_ruled_out = self.raft.commit_status(*position) == CommitStatus::Never;
+            if is_ruled_out {
+                self.outputs.push_back(Output::Refused { token: *token, reason: reason.clone() });
+            }
+            !is_ruled_out
+        });
+    }
+
+    /// The first entry of a lone term is saved with its leader's ID, which a restart reads.
+    fn saved_entry(&self, entry: CoreEntry) -> Entry {
+        let lone = self.lone_terms.get(entry.term).filter(|lone| lone.index == entry.index.0);
+        Entry { lone_leader: lone.map(|lone| lone.leader.clone()), ..wire_entry(entry) }
     }
 
     /// Turns a write of the core into a save, which names the vote and the entries to keep.
@@ -405,7 +514,7 @@ impl Node {
             term: term.0,
             voted_for: { voted_for }.next(),
             keep,
-            entries: entries.into_iter().map(wire_entry).collect(),
+            entries: entries.into_iter().map(|entry| self.saved_entry(entry)).collect(),
         }));
     }
 
@@ -450,7 +559,6 @@ impl Node {
     fn translate_rejection(&self, reason: &Reject) -> Refused {
         let leader = self.leader().map(ToOwned::to_owned);
         match reason {
-            Reject::LeadershipLost { .. } => Refused::LeadershipLost { leader },
             Reject::Busy { .. } | Reject::TooLarge { .. } => Refused::Busy(reason.to_string()),
             Reject::Stopped { position } => Refused::Stopped { appended: position.is_some() },
             _ => Refused::NotLeader { leader },
@@ -468,6 +576,9 @@ impl Node {
                 self.outputs.extend([state, Event::ElectionTimeout].map(Output::Event));
             }
             skiff_core::Event::State(state) if *state != StateName::Candidate => {
+                if *state == StateName::Leader && self.outgoing.is_empty() {
+                    self.elected_alone = Some(self.raft.term());
+                }
                 let state = Event::State { state: *state, term };
                 self.outputs.push_back(Output::Event(state));
             }

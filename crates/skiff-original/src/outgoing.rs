@@ -217,6 +217,7 @@ fn request_vote(term: Term, last: Position, own_name: &str) -> Question {
         candidate_id: Some(own_name.to_owned()),
         last_log_index: Some(last.index.0),
         last_log_term: term_of(last),
+        lone_terms: Vec::new(),
     })
 }
 
@@ -228,6 +229,7 @@ fn append_entries(term: Term, append: Append, own_name: &str) -> Question {
         prev_log_term: term_of(append.prev),
         entries: append.entries.into_iter().map(wire_entry).collect(),
         leader_commit: Some(append.commit.0),
+        lone_terms: Vec::new(),
     })
 }
 
@@ -243,5 +245,5 @@ pub(crate) fn wire_entry(entry: skiff_core::Entry) -> Entry {
         // The log holds only commands: no-ops and membership entries are disabled.
         _ => bytes::Bytes::new(),
     };
-    Entry { term: entry.term.0, command }
+    Entry { term: entry.term.0, command, lone_leader: None }
 }

@@ -107,6 +107,12 @@ pub enum Event {
         /// The index of the first conflicting entry.
         index: u64,
     },
+    /// A peer belongs to a separate cluster, because one of the two has committed alone. The node
+    /// rejects all calls of that peer, and the driver must propose no more commands.
+    Separate {
+        /// The peer's ID.
+        peer: String,
+    },
 }
 
 /// The reason that a command failed.
@@ -116,12 +122,6 @@ pub enum Refused {
     #[error("not the leader")]
     NotLeader {
         /// The leader's ID, if known.
-        leader: Option<String>,
-    },
-    /// This node lost leadership. The command may still be committed.
-    #[error("leadership was lost; the command may still be committed")]
-    LeadershipLost {
-        /// The new leader's ID, if known.
         leader: Option<String>,
     },
     /// The command is too large, or too much data is uncommitted. The command was not applied.
@@ -139,7 +139,7 @@ impl Refused {
     /// Returns `true` if the command may still be committed.
     #[must_use]
     pub const fn may_take_effect(&self) -> bool {
-        matches!(self, Self::LeadershipLost { .. } | Self::Stopped { appended: true })
+        matches!(self, Self::Stopped { appended: true })
     }
 }
 
@@ -158,6 +158,12 @@ pub enum Unanswered {
     /// The caller's log conflicts with a committed entry.
     #[error("the leader's log conflicts with a committed entry")]
     Conflict,
+    /// The caller belongs to a separate cluster.
+    #[error("the caller belongs to a separate cluster")]
+    Separate,
+    /// The caller and this node have each elected themselves in the term, before they were peers.
+    #[error("the caller is not the only leader of its term")]
+    SecondLeader,
     /// The entries' terms decrease, or exceed the leader's term.
     #[error("invalid entries: their terms decrease or exceed the leader's term")]
     Disordered,

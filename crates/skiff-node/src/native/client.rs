@@ -10,7 +10,7 @@ use bytes::Bytes;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 use serde::Deserialize;
-use skiff::{Client, CommandError, MemberChange, Options, internal::Refused};
+use skiff::{Client, CommandError, CommitStatus, MemberChange, Options, internal::Refused};
 use tokio::task::JoinSet;
 
 use super::{
@@ -165,6 +165,35 @@ async fn declare(
     Ok(Command::requiring(version.unwrap_or(0), command))
 }
 
+/// Sends a command. After a loss of leadership, waits for the commit status of its entry, and sends
+/// the command again if that entry is ruled out.
+async fn send(
+    client: &JsonClient,
+    command: Bytes,
+    timeout: Duration,
+) -> std::result::Result<Bytes, CommandError> {
+    let began = Instant::now();
+    let in_time = || client.clone().with_timeout(timeout.saturating_sub(began.elapsed()));
+    loop {
+        let error = match in_time().command(Json(command.clone())).await {
+            Ok(response) => return Ok(response.0),
+            Err(error) => error,
+        };
+        // A lock's commands are idempotent, and its holder repeats them at once.
+        let position = match error {
+            CommandError::LeadershipLost { position, .. } if !command.starts_with(LOCK_PREFIX) => {
+                position
+            }
+            error => return Err(error),
+        };
+        match in_time().outcome(position).await {
+            Ok(CommitStatus::Never) => {}
+            Ok(CommitStatus::Applied) => return Err(CommandError::ResponseLost),
+            _ => return Err(error),
+        }
+    }
+}
+
 async fn execute(
     client: &JsonClient,
     call: &str,
@@ -175,8 +204,7 @@ async fn execute(
             let began = Instant::now();
             let declared = declare(client, command.into(), timeout / 2).await;
             let command = declared.map_err(CommandError::from)?;
-            let client = client.clone().with_timeout(timeout.saturating_sub(began.elapsed()));
-            Ok(client.command(Json(command)).await?.0)
+            Ok(send(client, command, timeout.saturating_sub(began.elapsed())).await?)
         }
         Call::Query { query, consistency, address } => {
             let query = Json(query.into());

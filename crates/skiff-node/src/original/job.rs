@@ -63,6 +63,9 @@ enum Job {
         leader: String,
         index: u64,
     },
+    Separate {
+        peer: String,
+    },
     Halt {
         message: String,
     },
@@ -101,9 +104,7 @@ fn refuse(token: u64, reason: Refused) -> Job {
     let message = reason.to_string();
     let outcome = if reason.may_take_effect() { "unknown" } else { "not applied" };
     let (code, leader) = match reason {
-        Refused::NotLeader { leader } | Refused::LeadershipLost { leader } => {
-            ("ENOTLEADER", leader)
-        }
+        Refused::NotLeader { leader } => ("ENOTLEADER", leader),
         Refused::Busy(_) => ("EBUSY", None),
         Refused::Stopped { .. } => ("ESTOPPED", None),
     };
@@ -127,5 +128,6 @@ fn happened(event: Event) -> Job {
         Event::Heartbeat => Job::Heartbeat,
         Event::VoteGranted { candidate } => Job::VoteGranted { candidate },
         Event::Conflict { leader, index } => Job::Conflict { leader, index },
+        Event::Separate { peer } => Job::Separate { peer },
     }
 }

@@ -14,6 +14,7 @@ fn node(saved: Saved) -> Node {
         min_election_timeout: 150,
         max_election_timeout: 300,
         calls_at_once: 1,
+        may_have_peers: true,
         seed: 7,
     };
     let mut node = Node::new(Instant(0), settings, saved).unwrap();
@@ -29,7 +30,7 @@ fn conflicting_append_from_stale_leader_is_rejected_with_the_current_term() {
         let request = AppendEntries {
             term: Some(term),
             leader_id: Some(format!("leader of {term}")),
-            entries: vec![Entry { term, command: command.into() }],
+            entries: vec![Entry { term, command: command.into(), lone_leader: None }],
             leader_commit: Some(1),
             ..AppendEntries::default()
         };
@@ -60,7 +61,7 @@ const BATCH_LIMIT: usize = 10_000;
 /// Bounded batches keep any single step from taking long.
 #[test]
 fn recovered_log_is_applied_and_replicated_in_bounded_batches() {
-    let entry = Entry { term: 1, command: "7".into() };
+    let entry = Entry { term: 1, command: "7".into(), lone_leader: None };
     let log = std::iter::repeat_n(entry, ENTRIES).collect();
     let mut now = Instant(0);
     let mut node = node(Saved { term: 1, voted_for: None, log, applied: 0 });
@@ -119,6 +120,7 @@ fn every_wait_between_failed_elections_is_within_the_configured_range() {
             min_election_timeout: min * MS,
             max_election_timeout: max * MS,
             calls_at_once: 1,
+            may_have_peers: true,
             seed: 7,
         };
         let mut now = Instant(0);

@@ -1,7 +1,8 @@
 //! The invariants that are checked at every step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use skiff_original::{Answer, Entry, Question};
 
 use super::{Disk, World};
@@ -10,6 +11,9 @@ use super::{Disk, World};
 pub(crate) struct Checkers {
     leaders: BTreeMap<u64, String>,
     committed: BTreeMap<u64, Entry>,
+    applied: BTreeSet<Bytes>,
+    /// The commands whose callers were told that they are not applied.
+    refused: BTreeSet<Bytes>,
     /// The highest index acknowledged to a client.
     last_acknowledged: u64,
 }
@@ -77,6 +81,19 @@ impl Checkers {
         assert_eq!(disk.log.get(offset), Some(entry), "node {node_index} applied an unsaved entry");
         let committed = self.committed.entry(index).or_insert_with(|| entry.clone());
         assert_eq!(committed, entry, "node {node_index} diverged at index {index}");
+        assert!(!self.refused.contains(&entry.command), "the refused entry {index} was applied");
+        self.applied.insert(entry.command.clone());
+    }
+
+    /// A caller gets the result of its own command.
+    pub(crate) fn check_result(&self, index: u64, command: &Bytes) {
+        assert_eq!(self.committed[&index].command, command, "entry {index} has another caller");
+    }
+
+    /// A command that is refused as not applied is never applied, on any node.
+    pub(crate) fn check_refusal(&mut self, command: Bytes) {
+        assert!(!self.applied.contains(&command), "the applied command {command:?} was refused");
+        self.refused.insert(command);
     }
 
     /// The entry applied at `index`.

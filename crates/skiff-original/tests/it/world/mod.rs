@@ -190,6 +190,7 @@ impl World {
             min_election_timeout: 150 * MS,
             max_election_timeout: 300 * MS,
             calls_at_once: self.plan.calls_at_once,
+            may_have_peers: self.cluster_size() > 1,
             seed: self.rng.u64(..),
         };
         let member = &mut self.members[node_index];
@@ -258,7 +259,8 @@ impl World {
                     member.applied.push(entry);
                     member.disk.applied = index;
                 }
-                for (index, _) in tokens {
+                for (index, token) in tokens {
+                    self.checkers.check_result(index, &command_of(token));
                     let offset = usize::try_from(index).unwrap() - 1;
                     let disks = self.members.iter().map(|member| &member.disk.log);
                     let logs = disks.chain(self.legacy_peers.iter().map(|peer| &peer.log));
@@ -284,7 +286,13 @@ impl World {
                     "leader {leader} conflicts with committed entry {index} on node {node_index}"
                 )
             }
+            Output::Event(Event::Separate { peer }) => {
+                panic!("node {node_index} takes {peer} for a member of a separate cluster")
+            }
             Output::Stop(fatal) => panic!("node {node_index} stopped: {fatal}"),
+            Output::Refused { token, reason } if !reason.may_take_effect() => {
+                self.checkers.check_refusal(command_of(token));
+            }
             Output::Refused { .. } | Output::Event(_) => {}
         }
     }
@@ -441,7 +449,7 @@ impl World {
     pub(crate) fn command(&mut self) {
         let node_index = self.rng.usize(0..self.plan.nodes);
         self.last_id += 1;
-        let command = Bytes::from(format!("{{\"n\":{}}}", self.last_id));
+        let command = command_of(self.last_id);
         self.step(node_index, Input::Command { token: self.last_id, command });
     }
 
@@ -468,6 +476,10 @@ impl fmt::Debug for World {
         }
         Ok(())
     }
+}
+
+fn command_of(token: u64) -> Bytes {
+    Bytes::from(format!("{{\"n\":{token}}}"))
 }
 
 /// Applies a save to the disk, as a persistence provider would.
