@@ -765,6 +765,10 @@ declare namespace Node {
   interface RecoverOptions {
     /** Describes the recovery and changes nothing. */
     dryRun?: boolean | null | undefined;
+    /** Recovers without asking the other members for a leader. */
+    force?: boolean | null | undefined;
+    /** The credentials for asking them, as in the node's options. */
+    tls?: Options['tls'];
     /** The log indices of commands to drop. */
     skip?: number[] | null | undefined;
     /** The node's ID afterwards. Default: unchanged. */

@@ -23,8 +23,6 @@ patches:
                   - { name: SKIFF_ETCD_QUOTA, value: 320MiB }
                   # Without compaction, the history fills the quota.
                   - { name: SKIFF_ETCD_KEEP_HISTORY, value: 1h }
-                  # After a restore, makes clients that cache by revision list their keys again.
-                  - { name: SKIFF_ETCD_RESTORE_BUMP, value: "1000000000" }
                 # Twice the quota, and the buffers for requests, responses and watches.
                 resources:
                   requests: { memory: 2Gi }

@@ -8,7 +8,7 @@ const { Notifier } = require('./wait');
 /**
  * @typedef {'acquire' | 'renew' | 'release' | 'expire'} Operation
  * @typedef {{ op: Operation, name: string, owner: string, ttl: number, token?: number, request?: number }} LockCommand
- * @typedef {{ token: number } | { queuedAt: number } | null} LockResult
+ * @typedef {{ token: number, fencingToken?: number } | { queuedAt: number } | null} LockResult
  */
 
 /**
@@ -20,6 +20,9 @@ const { Notifier } = require('./wait');
  */
 
 /** @typedef {[name: string, owner: string, token: number, expires: number, queue: [string, number][]][]} SavedLocks */
+
+/** A restore or a recovery makes the term jump to at least this. See `At::fencing_token` in Rust. */
+const JUMPED_TERM = 2 ** 50;
 
 /** @param {LockCommand} command */
 const requestId = (command) => JSON.stringify([command?.owner, command?.request]);
@@ -37,10 +40,14 @@ class LockTable extends Notifier {
    * @param {LockCommand} command
    * @param {number} index
    * @param {number} time
+   * @param {number} [term]
    * @returns {LockResult}
    */
-  apply(command, index, time) {
+  apply(command, index, time, term = 0) {
     const result = this.#execute(command, index, time);
+    // A new instance uses indexes again. Only the result gets the term, so that the table stays the
+    // same on members of earlier releases.
+    if (term >= JUMPED_TERM && result && 'token' in result) result.fencingToken = term + result.token;
     this.#watchers.get(requestId(command))?.(result);
     return result;
   }

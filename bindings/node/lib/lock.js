@@ -93,6 +93,8 @@ class Claim {
 /** A held lock. It is renewed until it is released or lost. */
 class Lock {
   #claim;
+  /** The index of the grant, by which the table knows the lock. */
+  #grantedAt;
   #controller = sharedController();
   #hasEnded = false;
   /** The milliseconds since the latest successful renewal was sent. */
@@ -106,14 +108,14 @@ class Lock {
 
   /**
    * @param {Claim} claim
-   * @param {number} token
-   * @param {() => number} age
+   * @param {{ token: number, fencingToken?: number, age: () => number }} grant
    */
-  constructor(claim, token, age) {
+  constructor(claim, { token, fencingToken, age }) {
     this.#claim = claim;
+    this.#grantedAt = token;
     this.#age = age;
     this.name = claim.name;
-    this.token = token;
+    this.token = fencingToken ?? token;
     this.signal = this.#checkedSignal();
     this.#renewals = setInterval(() => this.#renew(), claim.ttl / RENEWALS_PER_TTL);
     this.#unsubscribe = claim.host.lifetime.subscribe(() => this.#lose(claim.host.lifetime.error().message));
@@ -166,9 +168,9 @@ class Lock {
   async #renew() {
     if (this.#checkDeadline() <= 0) return;
     const age = stopwatch();
-    const result = await this.#claim.send('renew', this.#claim.ttl, this.token).catch(() => undefined);
+    const result = await this.#claim.send('renew', this.#claim.ttl, this.#grantedAt).catch(() => undefined);
     if (result === null) this.#lose('it has expired');
-    else if (result?.token === this.token && age() < this.#age()) this.#age = age;
+    else if (result?.token === this.#grantedAt && age() < this.#age()) this.#age = age;
   }
 
   /** @param {string} why */
@@ -235,7 +237,7 @@ const contend = async (claim, waits, limits) => {
     } else if (!result?.token) {
       throw failure('the leader has no locks: set the option locks: true on every member', 'EUNSUPPORTED');
     } else if (age() < ttl / 2) {
-      return { token: result.token, age };
+      return { token: result.token, fencingToken: result.fencingToken, age };
     }
   }
 };
@@ -372,7 +374,7 @@ class Locks {
     try {
       const grant = await wait(promised(begin), { ...limits, lifetime, explain });
       if (lifetime.ended) throw lifetime.error();
-      return grant && new Lock(attempt.claim, grant.token, grant.age);
+      return grant && new Lock(attempt.claim, grant);
     } catch (/** @type {any} */ error) {
       if (error.code === 'ETIMEOUT') error.held = attempt.claim.isBlocked;
       giveUp.abort();

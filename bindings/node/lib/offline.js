@@ -55,21 +55,23 @@ const restore = async (file, given) => {
 /**
  * Makes a stopped node the only member of a new cluster instance.
  * @param {string | URL} dataDir
- * @param {{ dryRun?: boolean, skip?: number[], id?: string, cluster?: string } | null} [given]
+ * @param {{ dryRun?: boolean, force?: boolean, tls?: unknown, skip?: number[], id?: string, cluster?: string } | null} [given]
  */
 const recover = async (dataDir, given) => {
   const path = check('the data directory', 'string', toPath('the data directory', dataDir));
-  const { dryRun, skip, id, cluster, ...rest } = check('options', 'object', given ?? {});
+  const { dryRun, force, tls, skip, id, cluster, ...rest } = check('options', 'object', given ?? {});
   // A misspelt `dryRun` must not start a recovery.
   const [unknown] = Object.keys(rest);
-  if (unknown) throw new TypeError(`options.${unknown} is unknown: use dryRun, skip, id or cluster`);
+  if (unknown) throw new TypeError(`options.${unknown} is unknown: use dryRun, force, tls, skip, id or cluster`);
   const options = {
     dryRun: check('options.dryRun', 'boolean', dryRun ?? false),
+    force: check('options.force', 'boolean', force ?? false),
     skip: [skip ?? []].flat().map((index) => check('each index in options.skip', 'whole number above zero', index)),
     id: id ? check('options.id', 'string', id) : undefined,
     cluster: cluster ? check('options.cluster', 'string', cluster) : undefined,
   };
-  return run((core) => core.recover(path, options));
+  const credentials = hasTls({ tls }) ? new Tls({ tls }, { isClient: true }).credentials : undefined;
+  return run((core) => core.recover(path, options, credentials));
 };
 
 module.exports = { recover, restore };

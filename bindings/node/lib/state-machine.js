@@ -60,7 +60,7 @@ class StateMachine {
     // Skipping the command would make this node's table differ from the others'.
     if (!this.locks) throw new ApplyFailure(NEEDS_LOCKS);
     this.#usesLocks = true;
-    return this.locks.apply(command, index, context.time);
+    return this.locks.apply(command, index, context.time, context.term);
   }
 
   /** @returns {[time: number, command: string] | null} The earlier of the user's and the locks' timer. */

@@ -7,7 +7,8 @@ const path = require('node:path');
 const { test } = require('node:test');
 
 const Node = require('..');
-const { backup, directory, machine, ready, single } = require('./support/native');
+const { Authority } = require('./support/certificates');
+const { backup, directory, eventually, machine, ready, single, trio } = require('./support/native');
 const { heard, start } = require('./support/nodes');
 const addresses = require('./support/ports');
 const { RELEASES, fixture } = require('./support/releases');
@@ -84,18 +85,74 @@ for (const release of RELEASES) {
     execFileSync('tar', ['-xzf', fixture(release, 'node.tar.gz'), './a'], { cwd });
     const dataDir = path.join(cwd, 'a');
     const files = fs.readdirSync(dataDir);
-    const plan = await Node.recover(dataDir, { dryRun: true });
+    // Other programs may listen at the fixture's addresses.
+    const plan = await Node.recover(dataDir, { dryRun: true, force: true });
     assert.deepStrictEqual(plan.fencedOut.map(({ name }) => name), ['b', 'c']);
     assert.match(plan.summary, /may be lost/);
     await assert.rejects(Node.recover(dataDir, { dryrun: true }), /options\.dryrun is unknown/);
     await assert.rejects(Node.recover(dataDir, { skip: [1] }), { code: 'ERECOVER' });
     assert.deepStrictEqual(fs.readdirSync(dataDir), files);
-    const { originals } = await Node.recover(dataDir);
+    const { originals } = await Node.recover(dataDir, { force: true });
     assert(fs.readdirSync(dataDir).some((name) => name.startsWith(originals)));
     const node = await ready(t, { dataDir, forbidBootstrap: true, ...list() });
     await node.command({ number: 40 });
     assert.deepStrictEqual((await contents(node)).map(({ number }) => number), [...Array(41).keys()]);
     await assert.rejects(Node.recover(dataDir), { code: 'ERECOVER' });
+  });
+}
+
+test('the tokens of locks and leaders rise across two restores of one backup and a recovery', async (t) => {
+  const tokens = { lock: [], leader: [] };
+  const use = async (dataDir, before = async () => {}) => {
+    const node = await single(t, { dataDir, locks: true });
+    await before(node);
+    tokens.leader.push(await node.whileLeader(({ token }) => token));
+    for (let round = 0; round < 10; round++) {
+      const lock = await node.lock('x', { ttl: 600_000 });
+      tokens.lock.push(lock.token);
+      await lock.release();
+    }
+    await node.stop();
+  };
+  let file;
+  await use(directory(), async (node) => void (file = await backup(node)));
+  const directories = [directory(), directory()];
+  for (const dataDir of directories) {
+    await Node.restore(file, { id: 'r', dataDir });
+    await use(dataDir);
+  }
+  await Node.recover(directories[0]);
+  await use(directories[0]);
+  for (const all of Object.values(tokens)) {
+    assert(all.every((token, at) => Number.isSafeInteger(token) && token > (all[at - 1] ?? 0)), all.join());
+  }
+});
+
+test('a lock of a restored cluster is renewed', async (t) => {
+  const dataDir = directory();
+  await Node.restore(await backup(await single(t, { locks: true })), { id: 'r', dataDir });
+  const node = await single(t, { dataDir, locks: true });
+  const lock = await node.lock('x', { ttl: 4000 });
+  const expiry = () => node.engine.backend.machine.locks.save()[0][3];
+  const first = expiry();
+  await eventually(() => expiry() > first);
+  await lock.release();
+});
+
+for (const hasTls of [false, true]) {
+  test(`a recovery ${hasTls ? 'over TLS ' : ''}is refused while the other members have a leader`, async (t) => {
+    const authority = new Authority('ca');
+    const own = ['a', 'b', 'c'].map((id) => ({ dataDir: directory(), tls: hasTls && authority.issue(id) }));
+    const [stopped, ...others] = await trio(t, (at) => own[at]);
+    await stopped.stop();
+    await eventually(() => others.some(({ role }) => role === 'leader'));
+    const { dataDir, tls } = own[0];
+    const files = fs.readdirSync(dataDir);
+    await assert.rejects(Node.recover(dataDir, { tls }), { code: 'ERECOVER', message: /has a leader, .* force: true/ });
+    assert.match((await Node.recover(dataDir, { tls, dryRun: true })).warnings.join(), /has a leader, /);
+    if (hasTls) await assert.rejects(Node.recover(dataDir), { code: 'ERECOVER', message: /use the option tls/ });
+    assert.deepStrictEqual(fs.readdirSync(dataDir), files);
+    assert.ok((await Node.recover(dataDir, { force: true })).originals);
   });
 }
 

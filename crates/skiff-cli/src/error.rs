@@ -79,6 +79,13 @@ impl From<RecoverError> for Failure {
                 path.display()
             )),
             RecoverError::Store(error) => Self::store(error),
+            RecoverError::LeaderAlive { .. } | RecoverError::CheckFailed(_) => {
+                Self::failed(format!("{error} with --force. Nothing was changed"))
+            }
+            RecoverError::MemberUnverified { .. } => Self::failed(format!(
+                "{error} with --force. For the credentials, use --tls with a certificate of the \
+                 cluster, or the node's --peer-cert-file, key and CAs. Nothing was changed"
+            )),
             RecoverError::NoName(_) => {
                 Self::usage(format!("{error}, with --id and --cluster of `skiff recover`"))
             }

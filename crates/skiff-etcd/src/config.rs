@@ -65,8 +65,8 @@ pub struct Config {
     pub retention: Option<Retention>,
     /// The interval of progress notifications on idle watches. Default: 10 minutes.
     pub progress_interval: Duration,
-    /// Once after each restore or recovery, adds this to the revision and compacts to it, so that
-    /// clients discard their caches. Default: 0, which does neither.
+    /// The least distance by which the revision jumps in a new instance. After a restore or a
+    /// recovery it jumps anyway, but after a move from etcd only if this is set. Default: 0.
     pub restore_bump: u64,
     /// The largest request, up to 29 MiB. From 8 MiB on, all nodes need a higher
     /// [command size limit](Self::MAX_COMMAND_BYTES). Default: 1.5 MiB.

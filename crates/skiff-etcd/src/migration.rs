@@ -30,6 +30,8 @@ pub use self::{
 
 /// The rows of `meta` that hold a compacted revision. The second may be ahead.
 const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
+/// The row of `meta` in which Skiff records the revision of its export. etcd's tools keep the row.
+const EXPORTED_REVISION: &[u8] = b"writtenBySkiffAtRev";
 const AUTH_ENABLED: &[u8] = b"authEnabled";
 const AUTH_REVISION: &[u8] = b"authRevision";
 const HASH_BYTES: u64 = 32;

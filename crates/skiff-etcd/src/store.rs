@@ -72,7 +72,7 @@ use imbl::OrdMap;
 pub use self::summary::Summary;
 use self::{alarms::Alarms, keyspace::Keyspace, leases::Leases, reservations::Reservations};
 pub(crate) use self::{
-    apply::RESTORE_BUMP_MAX,
+    apply::{FROM_BACKUP, FROM_ETCD, RESTORE_BUMP_MAX},
     auth::{Action, Auth, ROOT},
     history::{Change, History},
     loader::Loader,

@@ -27,7 +27,7 @@ struct Locks(BTreeMap<String, Lock>);
 struct Lock {
     /// Unique to one client, so that a repeated `Acquire` finds its own lock.
     owner: String,
-    /// The index of the grant. A guarded resource rejects tokens below the highest it has seen.
+    /// Rises with each grant. A guarded resource rejects tokens below the highest it has seen.
     token: u64,
     /// Log time is the same on every node.
     expires: LogTime,
@@ -53,7 +53,7 @@ impl StateMachine for Locks {
         let after = |ttl_ms| at.time + Duration::from_millis(ttl_ms);
         match (action, self.0.get_mut(&name)) {
             (Action::Acquire { owner, ttl_ms }, None) => {
-                let lock = Lock { owner, token: at.index.0, expires: after(ttl_ms) };
+                let lock = Lock { owner, token: at.fencing_token(), expires: after(ttl_ms) };
                 self.0.insert(name.clone(), lock);
             }
             (Action::Acquire { owner, ttl_ms }, Some(lock)) if lock.owner == owner => {

@@ -114,3 +114,9 @@ pub(crate) fn nanos(duration: Duration) -> u64 {
 pub(crate) fn unix_time() -> u64 {
     nanos(std::time::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
+
+/// The number at which a restored or recovered instance continues now, if its data has `reached`.
+#[must_use]
+pub fn jump_from(reached: u64) -> u64 {
+    replica::fencing::jump(reached, unix_time() / 1000)
+}

@@ -2,7 +2,7 @@
 
 pub use skiff_replica::{
     Environment, HoldChange, Lineage, RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry,
-    Sessions, StartError as ReplicaStartError, Step, check_machine,
+    Sessions, StartError as ReplicaStartError, Step, check_machine, fencing::has_jumped,
 };
 pub use skiff_wal::{
     backup::{BackupEncoder, BackupReader},
@@ -14,6 +14,7 @@ pub use crate::{
     applying_thread::on_applying_thread,
     backup::publish::can_sync_directory,
     client::moves::DrainedTargets,
+    clock::jump_from,
     driver::network::HeldRequest,
     interrupt::Interrupt,
     problem::{CertificateRole, Problem, UnreadyCause},

@@ -3,6 +3,7 @@
 //! Recovery turns one stopped node's data directory into the only member of a new instance of the
 //! cluster. It copies the snapshot and the log without decoding them, so it works for every state
 //! machine. Members of the old instance can neither join nor disturb the new one.
+//! A recovery is refused while one of them [reports a leader](Plan::check_members).
 //!
 //! ```no_run
 //! # fn main() -> Result<(), skiff::recover::RecoverError> {
@@ -29,6 +30,7 @@
 // - A *session* entry belongs to a client's session, and may carry a command.
 
 mod export;
+mod probe;
 mod stub;
 
 use std::{
@@ -38,7 +40,7 @@ use std::{
 };
 
 use skiff_replica::{
-    Index, InstanceId, Lineage, MachineError, Position, Snapshots, Standing,
+    Index, InstanceId, Lineage, MachineError, Position, Snapshots, Standing, Term,
     core::{Membership, NodeId, Payload},
     heir_of,
     storage::StoreError,
@@ -48,13 +50,16 @@ use skiff_wal::{
     backup::{Backup, LockedDirectory, Restore, Survivor, is_recovery_interrupted},
     disk::files::FileDisk,
     inspect::Inspection,
+    journal::origin,
     portable,
 };
 use thiserror::Error;
 
+use self::probe::Probe;
 pub use self::{export::backup, stub::store_snapshot};
 use crate::{
     backup::{BackupError, is_valid_name},
+    clock::jump_from,
     random::random_u128,
 };
 
@@ -97,6 +102,32 @@ pub enum RecoverError {
     /// The directory no longer matches the plan.
     #[error("{} changed after the recovery was planned: stop its node and try again", .0.display())]
     Changed(PathBuf),
+    /// Another member has a leader, so the quorum is not lost.
+    #[error(
+        "{} has a leader, according to the node at {address}: a recovery would create a second live cluster; start this node as usual, or stop the others, or force the recovery",
+        if *.is_same_instance { "the cluster" } else { "another instance of the cluster" }
+    )]
+    #[non_exhaustive]
+    LeaderAlive {
+        /// The member that reported the leader.
+        address: String,
+        /// Whether that member belongs to the directory's instance.
+        is_same_instance: bool,
+    },
+    /// Another member runs, but the TLS handshake with it fails.
+    #[error(
+        "the node at {address} is running, but cannot be asked whether it has a leader: {reason}; give the recovery the cluster's TLS credentials, or force it"
+    )]
+    #[non_exhaustive]
+    MemberUnverified {
+        /// The member's address.
+        address: String,
+        /// Why the handshake failed.
+        reason: String,
+    },
+    /// This process lacks the resources to ask the other members.
+    #[error("cannot ask the other members for a leader: {0}; try again, or force the recovery")]
+    CheckFailed(String),
     /// An earlier recovery must be completed with [`finish`].
     #[error("a recovery of {} was interrupted: run `skiff recover` again to finish it", .0.display())]
     Interrupted(PathBuf),
@@ -257,6 +288,8 @@ impl Recovery {
             other_members: others(membership, node),
             warnings,
             recovery: self.clone(),
+            group: origin::read(&self.dir)?,
+            probe: Probe::default(),
         })
     }
 }
@@ -309,12 +342,17 @@ pub struct Plan {
     /// Corruption, and other reasons to prefer another survivor.
     pub warnings: Vec<String>,
     recovery: Recovery,
+    /// The group, if the directory is a copy of a host's replica.
+    group: Option<u64>,
+    probe: Probe,
 }
 
 impl Plan {
     /// Performs the recovery. It needs free space for a copy of the snapshot and of the log.
     ///
-    /// The caller must ensure that the old instance has no quorum and will not regain one.
+    /// It first [asks the other members](Self::check_members) for a leader. The caller must ensure
+    /// that those which it cannot reach have no quorum, and will not regain one. The term jumps to
+    /// the clock, so that [fencing tokens](crate::Leadership::token) do not repeat.
     ///
     /// With [snapshots on demand](crate::Builder::snapshots_on_demand), the state machine's files
     /// stay in place, and the node continues with them. They are not read, so skipping an entry that
@@ -322,7 +360,8 @@ impl Plan {
     ///
     /// # Errors
     ///
-    /// If a node uses the directory, the directory has changed, or the disk fails.
+    /// If a node uses the directory, the directory has changed, the check of the other members
+    /// fails, or the disk fails.
     /// [`RecoverError::NeedsMachine`] if the directory has no full snapshot, and either no
     /// `machine-*` file or an incomplete log.
     pub fn execute(&self) -> Result<Recovered, RecoverError> {
@@ -381,14 +420,16 @@ impl Plan {
         recovered
     }
 
-    /// Locks the directory, and checks that it still matches the plan.
+    /// Locks the directory, and checks that it still matches the plan and that no leader is alive.
     fn lock(&self) -> Result<(LockedDirectory, Survivor), RecoverError> {
         let dir = &self.recovery.dir;
         let locked = lock(dir)?;
         let survivor = read(dir)?;
-        if self.recovery.plan_for(&survivor)? != *self {
+        let current = Self { probe: self.probe.clone(), ..self.recovery.plan_for(&survivor)? };
+        if current != *self {
             return Err(RecoverError::Changed(dir.clone()));
         }
+        self.check_members()?;
         Ok((locked, survivor))
     }
 
@@ -413,6 +454,8 @@ impl Plan {
             address: self.address.clone(),
             node,
             instance,
+            // The lost members may have handed out fencing tokens that this log does not show.
+            term: Term(jump_from(self.last.term.0)),
             options: Options {
                 segment_size: Options::SEGMENT_SIZE,
                 fresh_log: LogId(random_u128()?),
@@ -420,6 +463,7 @@ impl Plan {
         };
         let report = format!("{self}\nnew instance: {:032x}\n", instance.0);
         let originals = locked.recover(survivor, self.last, &self.skipped, &member, &report)?;
+        origin::forget(&self.recovery.dir);
         Ok(Recovered { instance, originals })
     }
 }
@@ -469,6 +513,7 @@ pub fn finish(dir: &Path) -> Result<Recovered, RecoverError> {
     let locked = lock(dir)?;
     let originals = locked.finish_recovery()?;
     let _usually_absent = portable::remove_file(dir.join(SALVAGED));
+    origin::forget(dir);
     Ok(Recovered { instance: read(dir)?.snapshot().info().meta.instance, originals })
 }
 

@@ -11,6 +11,7 @@ mod data_fault;
 mod error;
 mod event;
 mod feed_task;
+pub mod fencing;
 mod input;
 mod job;
 mod level;

@@ -232,6 +232,14 @@ impl At {
     pub fn new(instance: InstanceId, position: Position, time: LogTime) -> Self {
         Self { index: position.index, term: position.term, time, random: mix(instance, position) }
     }
+
+    /// A number that is higher for each later command, also across a restore or a recovery, which
+    /// takes the [index](Self::index) back. It is the index until the cluster's first such event,
+    /// and stays below 2^53.
+    #[must_use]
+    pub const fn fencing_token(&self) -> u64 {
+        crate::fencing::token(Position { term: self.term, index: self.index })
+    }
 }
 
 /// Derives a pseudorandom number from replicated values, with two MurmurHash3 finalizer rounds.

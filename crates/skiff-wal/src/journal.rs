@@ -33,6 +33,7 @@
 mod extents;
 mod extract;
 mod layout;
+pub mod origin;
 mod queue;
 mod reading;
 mod reclaim;

@@ -1,11 +1,11 @@
 //! `skiff recover`: a new instance from one survivor's data directory.
 //!
 //! A recovery discards the other members, so a mistake can lose writes or leave two live clusters.
-//! The library plans and executes the recovery. This module adds the safeguards in between:
+//! The library plans and executes the recovery. This module adds these steps in between:
 //!
 //! 1. Check that the state still exists, if the snapshot is only a stub.
 //! 2. Print the plan: which entries are kept, and which may be lost.
-//! 3. Ask the other members for their status, and refuse if one of them has a leader.
+//! 3. Run the library's check for a living leader early, so that a dry run shows its result too.
 //! 4. Ask the operator for confirmation.
 //!
 //! For example, if two of five nodes survive, `--dry-run` on each prints its last entry. The
@@ -14,16 +14,14 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use clap::Args;
 use serde_json::{Value, json};
 use skiff::{
-    Address, Client, Index,
+    Index,
     recover::{self, Plan, RecoverError, Recovered, Recovery},
 };
-use skiff_kv::Kv;
 use skiff_redb::RedbKv;
 
 use crate::{
@@ -32,16 +30,12 @@ use crate::{
         serve::check::warn_of_other_store,
     },
     config::NodeFile,
-    connect,
     error::Failure,
     filesystem::KeepOwner,
     group_copy::{GroupCopy, group_dir},
     machine::{Machine, database_file, has_stub, missing_state, only_copy},
     output::{self, NextSteps, Progress},
 };
-
-/// How long to wait for the other members' status.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
@@ -154,15 +148,14 @@ pub(crate) async fn run(args: Recover, node_file: Option<&NodeFile>) -> Result<(
             files_dir.join("machine-*").display()
         ));
     }
-    let leader = if args.force { None } else { live_leader(&plan, &args).await? };
-    if args.dry_run {
-        leader.into_iter().for_each(output::note);
-        return report(&plan, None);
+    let plan = args.with_check_options(plan)?;
+    match plan.check_members() {
+        Ok(warnings) => warnings.into_iter().for_each(output::note),
+        Err(refusal) if args.dry_run => output::note(Failure::from(refusal)),
+        Err(refusal) => return Err(refusal.into()),
     }
-    if let Some(leader) = leader {
-        return Err(Failure::failed(format!(
-            "{leader}. Nothing was changed; --force overrides this"
-        )));
+    if args.dry_run {
+        return report(&plan, None);
     }
     confirm(&args, "The old members must never run again with their current data.")?;
     let mut recovered =
@@ -194,61 +187,21 @@ impl Recover {
         }
         self.skip.iter().copied().map(Index).fold(recovery, Recovery::skip)
     }
-}
 
-/// Describes a member that has a leader or refuses to be asked, and warns of other survivors.
-async fn live_leader(plan: &Plan, args: &Recover) -> Result<Option<String>, Failure> {
-    let mut addresses = Vec::new();
-    for (name, address) in &plan.other_members {
-        match address.parse::<Address>() {
-            Ok(address) => addresses.push(String::from(address)),
-            Err(error) => output::note(format_args!(
-                "cannot check whether `{}` is running: {error}",
-                output::escaped(name)
-            )),
+    fn with_check_options(&self, plan: Plan) -> Result<Plan, Failure> {
+        if self.force || plan.other_members.is_empty() {
+            return Ok(plan.force());
         }
+        let tls = if self.tls.peer_files.is_set() {
+            Some(self.tls.peer_files.client_tls(&plan.old_cluster)?)
+        } else {
+            self.tls.load()?
+        };
+        Ok(match tls {
+            Some(tls) => plan.tls(tls),
+            None => plan,
+        })
     }
-    if addresses.is_empty() {
-        return Ok(None);
-    }
-    let tls = if args.tls.peer_files.is_set() {
-        Some(args.tls.peer_files.client_tls(&plan.old_cluster)?)
-    } else {
-        args.tls.load()?
-    };
-    let client = match tls {
-        Some(tls) => Client::<Kv>::with_tls(tls, &addresses),
-        None => Client::<Kv>::new(&plan.old_cluster, &addresses),
-    };
-    let client = client.map_err(Failure::start)?.with_timeout(PROBE_TIMEOUT);
-    let client = args.group.map(|group| client.group(group)).unwrap_or(client);
-    for (address, answer) in connect::query_statuses(&client, &addresses).await {
-        let Ok(status) = answer else { continue };
-        let is_same = status.instance == Some(format!("{:032x}", plan.instance.0));
-        if status.leader.is_some() {
-            let whose = if is_same { "the cluster" } else { "another instance of the cluster" };
-            return Ok(Some(format!(
-                "{whose} has a leader, according to the node at {address}: a recovery would \
-                 create a second live cluster"
-            )));
-        }
-        if is_same {
-            output::note(format_args!(
-                "the node at {address} also survived, with entries up to {}: stop it and compare \
-                 the dry runs of both nodes",
-                status.last
-            ));
-        }
-    }
-    // A node that fails the TLS handshake is running, and may have a leader.
-    let refusal = client.connection_errors().into_iter().find(|error| error.tls);
-    Ok(refusal.map(|error| {
-        format!(
-            "the node at {} is running, but cannot be asked whether it has a leader: {}; use --tls \
-             with a certificate of the cluster, or the node's --peer-cert-file, key and CAs",
-            error.address, error.reason
-        )
-    }))
 }
 
 fn confirm(args: &Recover, warning: &str) -> Result<(), Failure> {

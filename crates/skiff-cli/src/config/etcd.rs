@@ -55,8 +55,8 @@ pub(crate) struct EtcdArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     etcd_progress_interval: Option<Duration>,
-    /// After each restore or recovery, add this to the revision and compact to it, so that clients
-    /// discard their caches. Use 1000000000 for Kubernetes
+    /// Raise the revision by at least this after a move from etcd too, and compact to it. Use
+    /// 1000000000 if etcd took writes after its snapshot
     #[arg(long, value_name = "COUNT", hide_short_help = true)]
     etcd_restore_bump: Option<u64>,
     /// Largest request, up to 29MiB. Default: 1.5MiB

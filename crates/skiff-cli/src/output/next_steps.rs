@@ -74,12 +74,6 @@ impl fmt::Display for NextSteps<'_> {
                  --peer-cert-file with its key and CAs",
             )?;
         }
-        if self.is_etcd && self.is_restored {
-            f.write_str(
-                "\nthe revision may now be lower than clients have seen; start with \
-                 --etcd-restore-bump 1000000000 so that they discard their caches",
-            )?;
-        }
         if is_insecure {
             f.write_str(
                 "\nwith --insecure, anyone who reaches a node can read and change its data; to \

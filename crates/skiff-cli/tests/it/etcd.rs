@@ -168,14 +168,13 @@ fn a_cluster_is_inspected_changed_backed_up_and_recovered() {
     let survivor = cluster.dir(0);
     site.ok(&format!("backup offline --data-dir {}", path(&survivor)));
     for name in ["online", "offline"] {
-        let steps = site.ok(&format!("restore {name} --data-dir {name}.d --id r"));
-        assert!(steps.contains("--etcd-restore-bump"), "{steps}");
+        site.ok(&format!("restore {name} --data-dir {name}.d --id r"));
     }
     assert!(
         site.ok(&format!("recover {} --yes", path(&survivor))).contains("--etcd CLIENT_ADDRESS")
     );
     for dir in ["online.d", "offline.d", path(&survivor)] {
-        let (_server, url) = site.serve_etcd(&format!("--data-dir {dir} --etcd-restore-bump 1000"));
+        let (_server, url) = site.serve_etcd(&format!("--data-dir {dir}"));
         let found = call(&url, "kv/range", KEY);
         assert_eq!(found["kvs"], stored[0]);
         assert!(found["header"]["revision"].as_str().unwrap().parse::<u64>().unwrap() > 1000);

@@ -9,6 +9,9 @@ use crate::{
 
 /// Messages further ahead than this are ignored, or one forged message could exhaust the terms.
 const TERM_LEAP_MAX: u64 = 1 << 32;
+/// A leap counts from this term at least. A restored cluster may continue at any term below it, and
+/// its new members start near zero.
+const TERM_LEAP_BASE: u64 = 1 << 53;
 
 impl Raft {
     /// Makes the first election due within `delay` nanoseconds of the end of any lease promise. A
@@ -25,7 +28,7 @@ impl Raft {
     /// on to process the message.
     pub(crate) fn check_term(&mut self, from: NodeId, term: Term, message: &Message) -> bool {
         let current = self.local.hard.term;
-        if term.0.saturating_sub(current.0) > TERM_LEAP_MAX {
+        if term.0.saturating_sub(current.0.max(TERM_LEAP_BASE)) > TERM_LEAP_MAX {
             return false;
         }
         match message {

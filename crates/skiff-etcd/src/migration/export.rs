@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use prost::Message;
 
 use super::{
-    AUTH_ENABLED, AUTH_REVISION, COMPACTIONS, HASH_BYTES,
+    AUTH_ENABLED, AUTH_REVISION, COMPACTIONS, EXPORTED_REVISION, HASH_BYTES,
     bolt::{Layout, Writer},
     revision_key,
 };
@@ -70,7 +70,9 @@ impl<'a> Export<'a> {
 
         let compacted =
             COMPACTIONS.map(|key| (key.into(), revision_key(store.compacted(), 0, false)));
-        writer.bucket("meta", compacted.into_iter().filter(|_| store.compacted() >= 0))?;
+        let compacted = compacted.into_iter().filter(|_| store.compacted() >= 0);
+        let exported = (EXPORTED_REVISION.into(), revision_key(store.revision(), 0, false));
+        writer.bucket("meta", compacted.chain([exported]))?;
 
         // In etcd, the third field is the remaining TTL. Without it, a lease has its full TTL.
         let mut leases: Vec<_> =

@@ -18,7 +18,7 @@ use skiff::{
 };
 
 use super::{
-    AUTH_ENABLED, AUTH_REVISION, COMPACTIONS, HASH_BYTES, ImportError,
+    AUTH_ENABLED, AUTH_REVISION, COMPACTIONS, EXPORTED_REVISION, HASH_BYTES, ImportError,
     bolt::{self, Reader},
     corrupt,
 };
@@ -41,6 +41,19 @@ pub struct Import {
     pub store: Store,
     /// The number of keys whose lease is missing. As in etcd, they do not expire.
     pub keys_without_lease: u64,
+    /// Whether the data comes from etcd itself, and so keeps its revision. Otherwise it is a backup
+    /// of Skiff, and the revision jumps as after any restore.
+    pub is_move: bool,
+}
+
+/// The rows of the bucket `meta` that matter.
+struct Meta {
+    /// The compacted revision, or -1.
+    compacted: i64,
+    /// The revision at which Skiff wrote the file.
+    exported: Option<i64>,
+    /// Whether the file has a log index, which etcd and its tools always write, and Skiff never.
+    has_index: bool,
 }
 
 /// The names in the row of a user or a role, as bytes. A role has no third field.
@@ -84,14 +97,14 @@ impl Import {
         if requires_hash && !has_hash {
             return Err(ImportError::NoHash);
         }
-        let compacted = read_meta(&mut database)?;
+        let meta = read_meta(&mut database)?;
         // An alarm is encoded in its row's key. `CORRUPT` means that etcd's members diverged, so
         // this data may be wrong. `NOSPACE` concerns etcd's quota, and is dropped.
         database.rows("alarm", |key, _| match decode::<AlarmMember>(key)?.alarm() {
             AlarmType::Corrupt => Err(ImportError::CorruptAlarm),
             _ => Ok(()),
         })?;
-        let mut loader = Loader::new(compacted, read_auth(&mut database)?);
+        let mut loader = Loader::new(meta.compacted, read_auth(&mut database)?);
         // A lease is stored under its ID. The ID 0 means "no lease" in a key, so no lease has it.
         // The third field, which is ignored, is the remaining TTL in etcd. The keys below do not
         // depend on this step: a key attaches to a lease's ID even if that lease is missing.
@@ -120,8 +133,12 @@ impl Import {
             }
             Ok(())
         })?;
-        let store = loader.finish();
-        Ok(Self { keys_without_lease: store.leases().orphans(), store })
+        // Another revision means that etcd has continued from Skiff's export. Earlier releases did
+        // not record theirs.
+        let is_move =
+            meta.exported.map_or(meta.has_index, |revision| revision != loader.revision());
+        let store = loader.finish(is_move);
+        Ok(Self { keys_without_lease: store.leases().orphans(), store, is_move })
     }
 
     /// Writes the store as a backup of the cluster `skiff`, for [`skiff::backup::restore_from`].
@@ -164,12 +181,16 @@ fn check_hash(file: &mut (impl Read + Seek), length: u64) -> Result<(), ImportEr
     if computed.finish() == stored { Ok(()) } else { Err(corrupt("its SHA-256 hash is wrong")) }
 }
 
-/// Checks the version of the schema, and returns the compacted revision, or -1.
-fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<i64, ImportError> {
-    let mut compacted = -1;
+/// Checks the version of the schema, and reads the other rows of `meta`.
+fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<Meta, ImportError> {
+    let mut meta = Meta { compacted: -1, exported: None, has_index: false };
     database.rows("meta", |key, value| {
         if COMPACTIONS.contains(&&key[..]) {
-            compacted = compacted.max(parse_revision(&value)?.0);
+            meta.compacted = meta.compacted.max(parse_revision(&value)?.0);
+        } else if key == EXPORTED_REVISION {
+            meta.exported = Some(parse_revision(&value)?.0);
+        } else if key == "consistent_index" {
+            meta.has_index = true;
         } else if key == "storageVersion"
             && !matches!(value[..], [b'3', b'.', b'5'..=b'7', b'.', ..])
         {
@@ -178,7 +199,7 @@ fn read_meta(database: &mut Reader<impl Read + Seek>) -> Result<i64, ImportError
         }
         Ok(())
     })?;
-    Ok(compacted)
+    Ok(meta)
 }
 
 fn read_auth(database: &mut Reader<impl Read + Seek>) -> Result<StoredAuth, ImportError> {

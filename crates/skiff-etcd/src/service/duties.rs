@@ -3,7 +3,10 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use skiff::Role;
+use skiff::{
+    Role, Term,
+    internal::{has_jumped, jump_from},
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -14,16 +17,18 @@ use super::{
     invitations,
 };
 use crate::{
-    LOG_TARGET, Retention, Scheme, SnapshotFormat,
+    LOG_TARGET, Retention, Scheme, SnapshotFormat, Store,
     error::Error,
     proto::{ClientUrls, CompactionRequest, Publish, Secrets, auth_change::Change, command::Kind},
-    store::ROOT,
+    store::{FROM_BACKUP, RESTORE_BUMP_MAX, ROOT},
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the revision is checked for compaction. A long retention is checked a
 /// hundred times instead.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A restored revision follows the clock at this rate, which keeps a jump within `RESTORE_BUMP_MAX`.
+const MICROS_PER_REVISION: u64 = 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -95,14 +100,21 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
     // overwrite each other's value.
     let decides_quota = store.quota().is_none() || node.role() == Role::Leader;
     let sets_quota = decides_quota && store.quota() != Some(settings.quota);
-    let bumps = settings.restore_bump > 0 && store.cluster_id() != cluster;
+    let restore_bump = settings.restore_bump.max(revision_jump(&store, Term(node.term())));
+    let bumps = restore_bump > 0 && store.cluster_id() != cluster;
+    // A store without a cluster ID would take itself for new, and ignore the bump. Its backup
+    // preceded the first node's settings.
+    if store.cluster_id() == 0 && has_jumped(Term(node.term())) {
+        let publish = Publish { cluster_id: FROM_BACKUP, ..Publish::default() };
+        backend.execute_as_root(Kind::Publish(publish)).await?;
+    }
     let urls = settings.client_urls.borrow().clone();
     if sets_quota || bumps || store.client_urls(node.id()) != urls {
         let publish = Publish {
             member: Some(ClientUrls { name: node.id().into(), urls }),
             quota: if sets_quota { settings.quota } else { 0 },
             cluster_id: cluster,
-            restore_bump: settings.restore_bump,
+            restore_bump,
         };
         let revision = backend.execute_as_root(Kind::Publish(publish)).await?.revision;
         if bumps && store.cluster_id() != 0 {
@@ -112,6 +124,18 @@ async fn try_publish(backend: &Backend, settings: &Settings) -> Result<Ids, Erro
     let roster = backend.roster(store).await;
     let member = roster.own().map_or_else(|| short_id(node.node_id().0), |own| roster.id_of(own));
     Ok(Ids { cluster, member })
+}
+
+/// The distance to a revision that no earlier instance has reached, if `store` may lack writes.
+///
+/// Another cluster ID alone does not show that: a store keeps it after a move from etcd, and after
+/// a restore by an earlier release, and an upgrade must not compact its history.
+fn revision_jump(store: &Store, term: Term) -> u64 {
+    if !has_jumped(term) && store.cluster_id() != FROM_BACKUP {
+        return 0;
+    }
+    let reached = store.revision().unsigned_abs().saturating_mul(MICROS_PER_REVISION);
+    ((jump_from(reached) - reached) / MICROS_PER_REVISION).clamp(1, RESTORE_BUMP_MAX)
 }
 
 /// Compacts while this node leads. Every node records the age of revisions, so that a change of

@@ -41,6 +41,10 @@ const SWEEP_DELAY: u64 = 3 * SECOND;
 const MEMBERS_MAX: usize = 1024;
 /// The most that one restore adds to the revision.
 pub(crate) const RESTORE_BUMP_MAX: u64 = 1 << 48;
+/// The cluster ID of a store that was moved from etcd. No cluster has this ID.
+pub(crate) const FROM_ETCD: u64 = u64::MAX;
+/// The cluster ID of a store from a backup of Skiff that does not name its cluster.
+pub(crate) const FROM_BACKUP: u64 = u64::MAX - 1;
 /// A restore never raises the revision beyond this, so that writes cannot overflow it.
 const BUMPED_REVISION_MAX: i64 = 1 << 62;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Auth, Record, Store, leases::TTL_MIN};
+use super::{Auth, FROM_BACKUP, FROM_ETCD, Record, Store, leases::TTL_MIN};
 use crate::proto::{KeyValue, StoredAuth};
 
 pub(crate) struct Loader(Store);
@@ -13,8 +13,7 @@ impl Loader {
     pub(crate) fn new(compacted: i64, auth: StoredAuth) -> Self {
         let revision = compacted.max(1);
         let auth = Arc::new(Auth::restore(auth));
-        // The state comes from another cluster, so a restore bump applies. No cluster has this ID.
-        Self(Store { revision, compacted, auth, cluster_id: u64::MAX, ..Store::new() })
+        Self(Store { revision, compacted, auth, ..Store::new() })
     }
 
     pub(crate) fn lease(&mut self, id: i64, ttl: i64) {
@@ -54,7 +53,13 @@ impl Loader {
         }
     }
 
-    pub(crate) fn finish(mut self) -> Store {
+    pub(crate) const fn revision(&self) -> i64 {
+        self.0.revision
+    }
+
+    /// `is_move` tells etcd's own data from a backup of Skiff.
+    pub(crate) fn finish(mut self, is_move: bool) -> Store {
+        self.0.cluster_id = if is_move { FROM_ETCD } else { FROM_BACKUP };
         self.0.set_compacted(self.0.compacted);
         self.0
     }

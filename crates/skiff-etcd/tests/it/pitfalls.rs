@@ -323,23 +323,63 @@ async fn etcd_paging_counts_the_rest() {
     }
 }
 
+/// Restores a file of `etcdctl snapshot save`, in either format.
+fn restored(file: &[u8]) -> tempfile::TempDir {
+    let mut backup = file.to_vec();
+    if skiff_etcd::Import::recognizes(file) {
+        backup.clear();
+        let import = skiff_etcd::Import::read(std::io::Cursor::new(file), false).unwrap();
+        import.write_backup(&mut backup).unwrap();
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let restore = Restore { name: "r".into(), address: String::new(), cluster: None };
+    let backup = SnapshotFile::new(&backup[..]);
+    skiff::backup::restore_from::<Store>(backup, "file", dir.path(), &restore, |_, _| {}).unwrap();
+    dir
+}
+
+async fn start_in(dir: &tempfile::TempDir, bump: u64) -> Member {
+    let node = builder().data_dir(dir.path()).transport(MemoryNetwork::new().transport());
+    Member::start(node, |config| config.restore_bump = bump).await
+}
+
 #[tokio::test]
 async fn etcd_restore_raises_the_revision() {
-    let client = Member::alone().await.client;
-    let dir = tempfile::tempdir().unwrap();
-    let saved = client.put("k", "v").await;
-    let file = client.snapshot().await;
-    let restore = Restore { name: "r".into(), address: String::new(), cluster: None };
-    let file = SnapshotFile::new(&file[..]);
-    skiff::backup::restore_from::<Store>(file, "file", dir.path(), &restore, |_, _| {}).unwrap();
-    // Only the first start with the option raises it.
-    for (bump, expected) in [(0, saved), (1000, saved + 1000), (1000, saved + 1000)] {
-        let restored = builder().data_dir(dir.path()).transport(MemoryNetwork::new().transport());
-        let Member { client, node, .. } =
-            Member::start(restored, |config| config.restore_bump = bump).await;
-        let found = client.get("k").await;
-        assert_eq!((revision(found.header), found.kvs[0].mod_revision), (expected, saved));
-        let resumed = client.watch(watch("k", saved)).await.next().await;
+    for format in [skiff_etcd::SnapshotFormat::Skiff, skiff_etcd::SnapshotFormat::Etcd] {
+        let node = builder().transport(MemoryNetwork::new().transport()).bootstrap();
+        let old = Member::start(node, |config| config.snapshot_format = format).await;
+        let saved = old.client.put("k", "v").await;
+        let file = old.client.snapshot().await;
+        let mut seen = old.client.put("k", "lost").await;
+        for _ in 0..2 {
+            let dir = restored(&file);
+            let Member { client, node, .. } = start_in(&dir, 0).await;
+            let found = client.get("k").await;
+            let jumped = revision(found.header);
+            assert!(seen < jumped && jumped < 1 << 53, "{jumped} follows {seen}");
+            assert_eq!(found.kvs[0].mod_revision, saved);
+            let resumed = client.watch(watch("k", seen + 1)).await.next().await;
+            assert!(resumed.canceled && resumed.compact_revision == jumped);
+            seen = client.put("k", "lost").await;
+            node.stop().await.unwrap();
+
+            // Only the first start raises it.
+            let Member { client, node, .. } = start_in(&dir, 1000).await;
+            assert_eq!(revision(client.get("k").await.header), seen);
+            node.stop().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_move_from_etcd_keeps_the_revision_unless_told_otherwise() {
+    // etcd wrote this database, with one put.
+    let file = "/../skiff-cli/tests/it/etcd/directories/stopped/snap/db";
+    let dir = restored(&std::fs::read(env!("CARGO_MANIFEST_DIR").to_owned() + file).unwrap());
+    for (bump, expected) in [(0, 2), (0, 2), (1000, 1002), (1000, 1002)] {
+        let Member { client, node, .. } = start_in(&dir, bump).await;
+        assert_eq!(revision(client.get("k").await.header), expected);
+        let resumed = client.watch(watch("k", 2)).await.next().await;
         assert_eq!(resumed.compact_revision, if bump > 0 { expected } else { 0 });
         node.stop().await.unwrap();
     }

@@ -15,9 +15,10 @@ use super::{
     link::{Link, Wake},
     machine::Machine,
     profile::Plain,
-    recovery::{RecoverOptions, recover},
+    recovery::{RecoverOptions, explain, recover},
     refusal::Refusal,
     remedies, runtime,
+    tls::Credentials,
     values::{settle, to_json},
 };
 
@@ -79,8 +80,14 @@ impl Offline {
     ///
     /// If the background threads cannot start.
     #[napi]
-    pub fn recover(&self, data_dir: String, options: RecoverOptions) -> Result<()> {
-        self.spawn(move || match recover(Path::new(&data_dir), options) {
+    pub fn recover(
+        &self,
+        data_dir: String,
+        options: RecoverOptions,
+        tls: Option<&Credentials>,
+    ) -> Result<()> {
+        let tls = tls.map(|credentials| credentials.tls.clone());
+        self.spawn(move || match recover(Path::new(&data_dir), options, tls) {
             Ok(report) => Ok(to_json(&report)),
             Err(RecoverError::Store(error)) => Err(Refusal::new(&remedies::store(&error), "ERECOVER", None)),
             Err(RecoverError::Interrupted(path)) => {
@@ -90,7 +97,7 @@ impl Offline {
                 );
                 Err(Refusal::new(&message, "ERECOVER", None))
             }
-            Err(error) => Err(Refusal::new(&error, "ERECOVER", None)),
+            Err(error) => Err(Refusal::new(&explain(&error), "ERECOVER", None)),
         })
     }
 

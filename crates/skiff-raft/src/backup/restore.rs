@@ -25,7 +25,7 @@ use skiff_wal::{
 };
 use thiserror::Error;
 
-use crate::random::random_u128;
+use crate::{clock::jump_from, random::random_u128};
 
 /// The options of a [`restore()`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +137,8 @@ impl RestoreError {
 /// state machine `M` on it, then add other members.
 ///
 /// The new instance rejects nodes of the old one, and reports its entry positions as
-/// [`OtherInstance`](crate::CommitStatus::OtherInstance). May block.
+/// [`OtherInstance`](crate::CommitStatus::OtherInstance). Its term jumps to the clock, so that
+/// [fencing tokens](crate::Leadership::token) do not repeat. May block.
 ///
 /// `backup` is read once, so it may be a named pipe. A restore that fails removes what it created,
 /// as far as the disk allows. After a crash during the restore, a node either refuses the directory
@@ -196,12 +197,19 @@ fn run(
     // its policy for admitting new nodes, and records that the new instance descends from the old
     // one, so that nodes can tell which has replaced the other.
     let instance = Lineage::of(info.meta.instance).restored(random_u128()?);
+    // The old instance may have handed out fencing tokens after the backup. Data from another
+    // program has had none, and its numbers are meant to continue.
+    let mut first_term = info.meta.position.term;
+    if info.meta.instance != Lineage::IMPORT_SOURCE {
+        first_term = Term(jump_from(first_term.0));
+    }
     let member = skiff_wal::backup::Restore {
         cluster: cluster.clone(),
         name: restore.name,
         address: restore.address,
         node: NodeId(random_u128()?),
         instance,
+        term: first_term,
         // The log's random ID keeps the data of another log from being taken for its own.
         options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(random_u128()?) },
     };

@@ -27,7 +27,8 @@ pub struct Leadership {
     /// The fencing token, which is higher for every later leader. It is the leader's term, so it
     /// equals the [`At::term`](crate::At::term) of exactly the commands that this leader appends.
     ///
-    /// A restore or recovery creates a new [instance](Node::instance), whose tokens may be lower.
+    /// After a restore or a recovery, the term jumps to the wall clock in microseconds, so tokens
+    /// keep rising. They stay below 2^53.
     pub token: u64,
 }
 

@@ -110,7 +110,7 @@ async fn outcome_of_another_instance() {
     let theirs = first.status().await;
     let index = status.committed.min(theirs.committed);
     assert!(index > done.index.0, "both have gone on");
-    for term in done.term.0..=status.term.max(theirs.term) {
+    for term in (done.term.0..=theirs.term).chain([status.term]) {
         let position = skiff::EntryPosition {
             instance: done.instance,
             term: skiff::Term(term),

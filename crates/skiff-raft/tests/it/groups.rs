@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Client, CommandError, Consistency, Event, Host, HostBuilder, HostError,
     MemberChange, Node, NodeStanding, OptionsError, Refusal, Snapshots, StartError, StateMachine,
-    disk::journal::Inspection, recover::Recovery, transport::MemoryNetwork,
+    disk::journal::Inspection,
+    recover::{RecoverError, Recovery},
+    transport::MemoryNetwork,
 };
 use skiff_test_support::{Wait, free_address};
 use tempfile::TempDir;
@@ -246,6 +248,31 @@ async fn a_last_replica_is_saved_from_a_journal_that_lost_its_end() {
     assert!(host.import(1, copy(Some(0))).await.unwrap_err().to_string().contains("skiff recover"));
     host.import(1, copy(None)).await.unwrap();
     assert_values(&[counter(&host, 1).forbid_bootstrap().start().await.unwrap()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_recovered_only_without_a_leader_and_gets_higher_tokens() {
+    let site = Site::new();
+    let mut hosts = site.three(2).await;
+    hosts.remove(0).0.stop().await.unwrap();
+    let copy = site.dir.path().join("copy");
+    Inspection::of(&site.dir.path().join("a")).unwrap().unwrap().extract(2, &copy).unwrap();
+    let plan = Recovery::new(&copy).plan().unwrap();
+    let others: Vec<_> = hosts.iter().map(|(_, nodes)| nodes[1].clone()).collect();
+    let old_token = crate::common::leader(&others).await.term();
+    let refused = plan.execute();
+    assert!(matches!(refused, Err(RecoverError::LeaderAlive { .. })), "{refused:?}");
+
+    // The leader of group 1 does not matter.
+    for node in others {
+        node.stop().await.unwrap();
+    }
+    plan.execute().unwrap();
+    let host = site.builder(0).start().await.unwrap();
+    host.force_delete(2).await.unwrap();
+    host.import(2, copy).await.unwrap();
+    let node = counter(&host, 2).forbid_bootstrap().start().await.unwrap();
+    assert!(until(&node, |status| status.leader.is_some()).await.term > old_token + 1_000_000);
 }
 
 #[tokio::test]
@@ -535,6 +562,8 @@ async fn a_group_that_is_restored_on_two_hosts_is_unready_until_one_stops() {
         let host = site.builder(at).start().await.unwrap();
         host.import(1, &dir).await.unwrap();
         let node = fast_counter(&host, 1).forbid_bootstrap().start().await.unwrap();
+        let term = until(&node, |status| status.leader.is_some()).await.term;
+        assert!(term > 1_000_000, "the import must keep the jump of the term");
         restored.push((host, node));
     }
     let is_ready = |host: &Host| host.status().count(|it| it.ready) == 1;

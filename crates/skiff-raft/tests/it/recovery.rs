@@ -5,15 +5,16 @@ use std::{fs, path::Path, time::Duration};
 use serde::{Deserialize, Serialize};
 use skiff::{
     At, Builder, Consistency, Index, LogTime, Node, NodeError, ReadError, StartError, StateMachine,
-    backup::BackupError,
+    backup::{BackupError, Restore, restore},
     disk::DiskPersistence,
     recover::{self, RecoverError, Recovery},
     storage::{Identity, Opening, Persistence, Standing},
     transport::MemoryNetwork,
 };
 use skiff_replica::ReplicaError;
+use skiff_test_support::free_address;
 
-use crate::common::{node_on, soon, until};
+use crate::common::{Counter, node_on, soon, until};
 
 /// Keeps each command's random number, and panics at zero.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -104,9 +105,8 @@ async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
 
     for file in ["live", "offline"] {
         let name = format!("from-{file}");
-        let member =
-            skiff::backup::Restore { name: name.clone(), address: name.clone(), cluster: None };
-        skiff::backup::restore::<Tokens>(&root.join(file), &root.join(&name), &member).unwrap();
+        let member = Restore { name: name.clone(), address: name.clone(), cluster: None };
+        restore::<Tokens>(&root.join(file), &root.join(&name), &member).unwrap();
         assert_eq!(tokens(&builder(&network, root, &name).start().await.unwrap()).await, [token]);
     }
 }
@@ -246,4 +246,91 @@ async fn a_timer_whose_command_panics_is_named_and_cleared_with_timers_off() {
     a.command(None).await.unwrap_err();
     let error = soon("a stop", a.stopped()).await.unwrap_err().to_string();
     assert!(!error.contains("timer"), "{error}");
+}
+
+/// Keeps each command's fencing token.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Grants(Vec<u64>);
+
+impl StateMachine for Grants {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, _: u64, at: At) -> u64 {
+        self.0.push(at.fencing_token());
+        at.fencing_token()
+    }
+}
+
+#[tokio::test]
+async fn fencing_tokens_rise_across_restores_and_a_recovery() {
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let node = |name: &str| builder(&network, root, name).state_machine(Grants::default());
+    let mut leader_tokens = Vec::new();
+    let mut grants = Vec::new();
+    // Returns the state, which shows the results of the replayed entries.
+    let mut use_tokens = async |node: &Node<Grants>| {
+        let token = node.while_leader(|leadership| async move { leadership.token });
+        leader_tokens.push(soon("a leader", token).await.unwrap());
+        for _ in 0..10 {
+            grants.push(node.command(0_u64).await.unwrap());
+        }
+        node.read(Consistency::Linearizable, |state| state.0.clone()).await.unwrap()
+    };
+    node("old").init().await.unwrap();
+    let old = node("old").start().await.unwrap();
+    use_tokens(&old).await;
+    old.backup(&root.join("backup")).await.unwrap();
+    use_tokens(&old).await;
+    old.stop().await.unwrap();
+
+    let mut state = Vec::new();
+    for name in ["first", "second"] {
+        let member = Restore { name: name.into(), address: name.into(), cluster: None };
+        restore::<Grants>(&root.join("backup"), &root.join(name), &member).unwrap();
+        let restored = node(name).start().await.unwrap();
+        state = use_tokens(&restored).await;
+        restored.stop().await.unwrap();
+    }
+    Recovery::new(root.join("second")).plan().unwrap().execute().unwrap();
+    let recovered = node("second").start().await.unwrap();
+    assert!(use_tokens(&recovered).await.starts_with(&state));
+
+    // A new member follows the jump, and computes the same tokens.
+    let new = node("new").start().await.unwrap();
+    recovered.add_voter("new").await.unwrap();
+    soon("a member", new.ready()).await.unwrap();
+    let replicated = new.read(Consistency::Linearizable, |state| state.0.clone()).await.unwrap();
+    assert_eq!(replicated.last(), grants.last());
+    for tokens in [&leader_tokens[1..], &grants] {
+        assert!(tokens.is_sorted_by(|low, high| low < high && *high < 1 << 53), "{tokens:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_is_refused_while_the_other_members_have_a_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let addresses = [(); 3].map(|()| free_address());
+    let mut nodes = Vec::new();
+    for (name, address) in ["a", "b", "c"].into_iter().zip(&addresses) {
+        let builder = Node::builder().id(name).listen(address).peers(&addresses);
+        let builder = builder.data_dir(dir.path().join(name)).state_machine(Counter::default());
+        nodes.push(builder.forward_commands(true).start().await.unwrap());
+    }
+    crate::common::all_ready(&nodes).await;
+    nodes.remove(0).stop().await.unwrap();
+    let plan = Recovery::new(dir.path().join("a")).plan().unwrap();
+    crate::common::leader(&nodes).await;
+
+    let refused = plan.execute();
+    assert!(matches!(refused, Err(RecoverError::LeaderAlive { .. })), "{refused:?}");
+    assert_eq!(Recovery::new(dir.path().join("a")).plan().unwrap(), plan);
+    plan.force().execute().unwrap();
+
+    for node in nodes {
+        node.stop().await.unwrap();
+    }
+    Recovery::new(dir.path().join("b")).plan().unwrap().execute().unwrap();
 }

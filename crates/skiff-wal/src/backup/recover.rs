@@ -247,9 +247,9 @@ fn stage<D: Disk>(
     {
         former_members::record(staging, &former, &member.name)?;
     }
-    // The survivor's own term and vote concern only the old instance. The new term just must not be
+    // The survivor's own term and vote concern only the old instance. The new term must not be
     // below that of the last entry.
-    let hard_state = HardState { term: last.term, vote: None };
+    let hard_state = HardState { term: member.term.max(last.term), vote: None };
     let mut copied = survivor.snapshot().info().meta.position;
     // The empty log is made to begin after the snapshot.
     append(&mut opened.log, Write { hard_state, begin_after: Some(copied), ..Write::default() })?;

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use skiff_core::{Membership, Node, NodeId};
+use skiff_core::{HardState, Membership, Node, NodeId, Term, Write};
 use skiff_storage::{
     Identity, InstanceId, Opening, SnapshotInfo, SnapshotMeta, SnapshotSink, SnapshotSource,
     Standing, StoreError,
@@ -56,6 +56,8 @@ pub struct Restore {
     pub node: NodeId,
     /// A new random cluster instance ID.
     pub instance: InstanceId,
+    /// The member's term, unless the data has a later one.
+    pub term: Term,
     /// The options for the new log, with a new random log ID.
     pub options: Options,
 }
@@ -196,7 +198,7 @@ fn create_from<D: Disk>(
         ..Opening::default()
     };
     let options = restore.options;
-    let opened = Log::open(disk.clone(), &opening, options)?;
+    let mut opened = Log::open(disk.clone(), &opening, options)?;
     // The directory was found empty without a lock, so another process may have used it since.
     let is_ours = opened.identity == opening.fresh() && opened.identity.node == restore.node;
     if !is_ours {
@@ -207,7 +209,11 @@ fn create_from<D: Disk>(
     let instance = Some(restore.instance);
     let identity = Identity { standing: Standing::Member, instance, ..opened.identity.clone() };
     opened.log.identify(&identity)?;
-    // This precedes the snapshot, so that every directory that can start has the record.
+    // The term and the record precede the snapshot, so that every directory that can start has them.
+    let hard_state = HardState { term: restore.term, vote: None };
+    if let Some(error) = opened.log.append(&[Write { hard_state, ..Write::default() }]).error {
+        return Err(error);
+    }
     former_members::record(&disk, &info.meta.membership, &restore.name)?;
     let mut sink = opened.snapshots.begin(&meta(&info.meta, restore))?;
     let mut offset = 0;

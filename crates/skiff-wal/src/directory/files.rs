@@ -14,7 +14,7 @@ use crate::{
         segment::{self, BadHeader, FORMAT, RESERVE, SegmentHeader},
         synced,
     },
-    journal::is_reserve,
+    journal::{is_reserve, origin},
     recovery::tail_copy,
     snapshot,
 };
@@ -126,6 +126,7 @@ fn is_auxiliary(name: &str) -> bool {
     /// The server's etcd mode keeps etcd's files, and a file that stops etcd, under these names.
     const ETCD_NAMES: [&str; 3] = ["member", "member.importing", "member.imported"];
     name == LOCK
+        || name == origin::NAME
         || name == start_space::NAME
         || name.starts_with(QUARANTINE)
         || is_reserve(name)

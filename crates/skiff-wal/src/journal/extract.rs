@@ -21,7 +21,7 @@ use skiff_storage::{
 use super::{
     Claim, Journal, StoredGroup,
     layout::{self, Layout, Transfer},
-    lock,
+    lock, origin,
     reading::Logs,
     record::Phase,
     replay::replay,
@@ -146,6 +146,7 @@ impl Inspection {
         self.layout.require_no_deletion(group)?;
         let gap = write_log(&self.logs, &self.layout, &self.host, group, to)?;
         layout::transfer(&self.layout.group(group), to, Transfer::Copy)?;
+        origin::record(to, group)?;
         Ok(gap)
     }
 }

@@ -54,6 +54,7 @@ fn new_member() -> Restore {
         address: "r:1".to_owned(),
         node: NodeId(9),
         instance: InstanceId(2),
+        term: Term(1 << 50),
         options: Options { segment_size: 1 << 14, fresh_log: LogId(4) },
     }
 }
@@ -240,6 +241,7 @@ fn interrupted_restore_leaves_no_partial_member() {
                 (Standing::Member, Some((meta, state))) => {
                     assert_eq!((meta.instance, state), (InstanceId(2), content().into()));
                     assert_eq!(opened.identity.instance, Some(InstanceId(2)));
+                    assert_eq!(opened.recovered.hard_state.term, new_member().term);
                     seen[1] += 1;
                 }
                 // A node without a snapshot does not start as a member.

@@ -35,6 +35,8 @@ pub(crate) struct Log {
     submissions: Vec<Vec<Value>>,
     /// The server of the leader task that had each token.
     tokens: BTreeMap<u64, usize>,
+    /// The highest token of the instances that this one was restored or recovered from.
+    earlier_token: u64,
     retried: Vec<Retried>,
 }
 
@@ -101,8 +103,20 @@ impl Log {
         self.submissions.push(values);
     }
 
+    /// The empty log of an instance that is restored or recovered from this one.
+    pub(crate) fn successor(&self) -> Self {
+        let highest = self.tokens.last_key_value().map_or(self.earlier_token, |(token, _)| *token);
+        Self { earlier_token: highest, ..Self::default() }
+    }
+
     /// Checks the start of a leader task on a node that has applied the log up to `applied`.
     pub(crate) fn record_leader_task(&mut self, server: usize, token: u64, applied: u64) {
+        let earlier = self.earlier_token;
+        require!(
+            token > earlier,
+            LeaderTasks,
+            "token {token} follows {earlier} of an old instance"
+        );
         let owner = *self.tokens.entry(token).or_insert(server);
         require!(owner == server, LeaderTasks, "servers {owner} and {server} got token {token}");
         for (index, entry) in self.entries.range(applied + 1..) {

@@ -17,7 +17,6 @@ use skiff_sim_kernel::now;
 
 use super::{Operator, hold, on_server, persist, release, remove_data_dir};
 use crate::{
-    checks::State,
     client::ClientProgram,
     engine::{Ledger, REDB_FILE},
     plan::{Engine, Topology},
@@ -66,7 +65,7 @@ impl Operator {
     pub(super) async fn recreate(&mut self) {
         let servers = self.group.servers();
         self.delete_replicas(&servers).await;
-        self.group.begin_instance(Some(State::default()));
+        self.group.begin_instance();
         self.create(&servers).await;
     }
 
@@ -86,7 +85,7 @@ impl Operator {
         let servers = group.servers();
         let first = self.any_member();
         self.delete_replicas(&servers).await;
-        group.begin_instance(Some(state));
+        group.begin_successor(Some(state));
         let backup = Arc::new(backup);
         let attempt = || {
             let backup = Arc::clone(&backup);
@@ -116,7 +115,7 @@ impl Operator {
 
     async fn recover_node(&self, survivor: &'static Server) {
         hold(survivor).await;
-        self.group.begin_instance(None);
+        self.group.begin_successor(None);
         let engine = self.world.plan.engine;
         let recover =
             move || recover_directory(DATA_DIR.as_ref(), engine).map_err(|it| it.to_string());
@@ -140,7 +139,7 @@ impl Operator {
         group.set_start(survivor.index, None);
         release(survivor);
         self.delete_replica(survivor).await;
-        group.begin_instance(None);
+        group.begin_successor(None);
         let attempt = || {
             let copy = copy.clone();
             on_server(

@@ -125,15 +125,27 @@ impl Group {
     pub(super) fn new(id: GroupId) -> Self {
         let procedure = tokio::sync::Mutex::default();
         let group = Self { id, history: Mutex::default(), procedure, state: Mutex::default() };
-        group.begin_instance(Some(State::default()));
+        group.begin_instance();
         group
     }
 
-    pub(crate) fn begin_instance(&self, initial: Option<State>) {
+    /// Begins an instance without any earlier one's data.
+    pub(crate) fn begin_instance(&self) {
+        self.add_instance(Some(State::default()), Log::default());
+    }
+
+    /// Begins an instance that is restored to `initial`, or recovered.
+    pub(crate) fn begin_successor(&self, initial: Option<State>) {
+        let log = lock(&self.instance().log).successor();
+        self.add_instance(initial, log);
+    }
+
+    fn add_instance(&self, initial: Option<State>, log: Log) {
         let instances = &mut lock(&self.state).instances;
         instances.push(Arc::new(Instance {
             number: instances.len(),
             initial,
+            log: Mutex::new(log),
             ..Instance::default()
         }));
     }

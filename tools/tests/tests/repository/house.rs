@@ -118,7 +118,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["event"],
     &["status", "settings", "start", "lineage"],
     &["policy", "comparison", "commit_status", "taken_snapshot", "data_fault", "feed_task"],
-    &["machine", "level"],
+    &["machine", "level", "fencing"],
     &["sessions"],
     &["error"],
     &["types"],

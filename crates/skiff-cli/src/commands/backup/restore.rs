@@ -80,6 +80,7 @@ pub(crate) fn restore(args: &Restore, node_file: Option<&NodeFile>) -> Result<()
             "warning: keys whose lease is missing never expire; found {count}"
         ));
     }
+    let is_move = import.as_ref().is_some_and(|import| import.is_move);
     let store = import.map(|import| import.store);
     // A pipe cannot be read again, so only a file gets the note about a renamed cluster.
     let source = args.file.is_file().then(|| Backup::open(&args.file).ok()).flatten();
@@ -123,11 +124,16 @@ pub(crate) fn restore(args: &Restore, node_file: Option<&NodeFile>) -> Result<()
     );
     if let Some(store) = &store {
         output::line(format_args!(
-            "{}\nthe data counts as {}; --etcd-quota (default 2GiB) must be larger on every node\n\
-             if etcd took writes after the snapshot, start with --etcd-restore-bump 1000000000",
+            "{}\nthe data counts as {}; --etcd-quota (default 2GiB) must be larger on every node",
             etcd::describe(&store.summary()),
             size::format(store.used_bytes()),
         ));
+        if is_move {
+            output::line(
+                "the revision continues; if etcd took writes after the snapshot, start with \
+                 --etcd-restore-bump 1000000000",
+            );
+        }
         if store.summary().auth_enabled {
             output::line(
                 "if users log in by certificate, start every node with --client-cert-auth",

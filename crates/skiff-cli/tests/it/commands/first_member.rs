@@ -50,6 +50,7 @@ fn stored_names_with_control_characters_still_work_and_are_escaped() {
         address: "nonsense\r".to_owned(),
         node: skiff::core::NodeId(1),
         instance: plain.info().meta.instance,
+        term: plain.info().meta.position.term,
         options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(1) },
     };
     backup::restore(FileDisk::new(shell.path("odd")), &plain, &member).unwrap();

@@ -4,8 +4,14 @@
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use serde_json::{Value, json};
+use skiff::{core::NodeId, internal::Lineage, storage::SnapshotSource};
+use skiff_wal::{
+    LogId, Options,
+    backup::{Backup, Restore, restore},
+    disk::files::FileDisk,
+};
 
-use super::{later_releases, restore, run, scenario::http_as, unpack, write::output};
+use super::{later_releases, run, scenario::http_as, unpack, write::output};
 use crate::common::{PATIENCE, Server, free_address, path};
 
 /// Each change: its revision, key, value (`None` for a deletion) and lease.
@@ -41,10 +47,27 @@ fn an_etcd_backup_keeps_its_history_and_leases() {
     for release in later_releases() {
         let root = unpack(release, "etcd");
         let address = free_address();
-        restore(root.path(), &address);
+        restore_without_jump(root.path(), &address);
         let node = Etcd::start(&root.path().join("r"), &address, &[]);
         node.assert_early_history();
     }
+}
+
+/// Restores `backup` as the node `r` in the way of 0.1.3, which kept the term. A node must keep the
+/// history of such a directory, whereas a restore by this release compacts it.
+pub(super) fn restore_without_jump(root: &Path, address: &str) {
+    let file = Backup::open(&root.join("backup")).unwrap();
+    let meta = &file.info().meta;
+    let member = Restore {
+        cluster: file.cluster().unwrap().to_owned(),
+        name: "r".to_owned(),
+        address: address.to_owned(),
+        node: NodeId(1),
+        instance: Lineage::of(meta.instance).restored(u128::MAX / 7),
+        term: meta.position.term,
+        options: Options { segment_size: Options::SEGMENT_SIZE, fresh_log: LogId(1) },
+    };
+    restore(FileDisk::new(root.join("r")), &file, &member).unwrap();
 }
 
 #[test]

@@ -7,7 +7,11 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use super::{etcd::Etcd, releases_since, restore, run, unpack, write::output};
+use super::{
+    etcd::{Etcd, restore_without_jump},
+    releases_since, run, unpack,
+    write::output,
+};
 use crate::common::{eventually, free_address, output_text, path, skiff, such_that};
 
 /// The leader keeps inviting the recorded addresses. Under the default name, it could admit the node
@@ -51,7 +55,7 @@ fn a_backup_of_store_version_2_restores_without_its_members() {
         assert!(machine.is_some_and(|line| line.contains("version 2")), "{inspected}");
 
         let address = free_address();
-        restore(root.path(), &address);
+        restore_without_jump(root.path(), &address);
         let node = spawn(root.path(), "r", &address, &[]);
         node.wait_until_serving();
         node.assert_early_history();

@@ -65,11 +65,12 @@ fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
     let mut piped = site.command(&(restore("-") + " r --json"));
     let output = piped.stdin(File::open(site.path("db")).unwrap()).output().unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["etcd"]["keys"], 1);
-    let (_server, url) = site.serve_etcd("--data-dir r --etcd-restore-bump 100");
+    let (_server, url) = site.serve_etcd("--data-dir r");
     let token = call(&url, "auth/authenticate", root)["token"].as_str().unwrap().to_owned();
     let get =
         |token: &str| curl(&url, "kv/range", KEY, &[format!("-HAuthorization: {token}")]).unwrap();
     assert_eq!(get(&token)["kvs"][0]["mod_revision"], "2");
-    assert_eq!(get(&token)["header"]["revision"], "102");
+    // Skiff wrote the file, so this is a restore, and no move from etcd.
+    assert!(get(&token)["header"]["revision"].as_str().unwrap().parse::<u64>().unwrap() > 1000);
     assert_eq!(get("other")["code"], 16);
 }

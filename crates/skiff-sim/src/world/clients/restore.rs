@@ -1,8 +1,9 @@
 //! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
 
 use skiff_replica::{
-    Index, Input, InstanceId, Instant, Job, LocalRequest, Token,
+    Index, Input, InstanceId, Instant, Job, LocalRequest, Term, Token,
     core::{NodeId, Raft},
+    fencing::jump,
     storage::{Opening, SnapshotSource},
 };
 use skiff_wal::{
@@ -76,7 +77,9 @@ fn start(launcher: &Launcher<'_>, backup: &Backup<SimDisk>, seed: u128) -> Falli
     let name = "restored".to_owned();
     let node = NodeId(seed << 2 | 1);
     let instance = InstanceId(seed << 1 | 1);
-    let new = Restore { cluster, name, address: String::new(), node, instance, options };
+    // The simulation has no wall clock, so this is the jump of a clock that was never set.
+    let term = Term(jump(backup.info().meta.position.term.0, 0));
+    let new = Restore { cluster, name, address: String::new(), node, instance, term, options };
     let identity = restore(disk.clone(), backup, &new)?;
     let opening = Opening { cluster: new.cluster, name: Some(new.name), ..Opening::default() };
     let opened = Log::open(disk, &opening, options)?;
