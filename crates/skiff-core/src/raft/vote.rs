@@ -10,7 +10,7 @@ use crate::{
 /// Messages further ahead than this are ignored, or one forged message could exhaust the terms.
 const TERM_LEAP_MAX: u64 = 1 << 32;
 /// A leap counts from this term at least. A restored cluster may continue at any term below it, and
-/// its new members start near zero.
+/// its new members may start at the term before that jump.
 const TERM_LEAP_BASE: u64 = 1 << 53;
 
 impl Raft {
