@@ -29,6 +29,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A restored revision follows the clock at this rate, which keeps a jump within `RESTORE_BUMP_MAX`.
 const MICROS_PER_REVISION: u64 = 10;
+/// The time of revision zero, in microseconds since 1970: the start of 2025. Revisions then have at
+/// most 14 digits until 2056. Lua, in which APISIX's client is written, prints no more.
+const REVISION_EPOCH: u64 = 1_735_689_600_000_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -134,7 +137,8 @@ fn revision_jump(store: &Store, term: Term) -> u64 {
     if !has_jumped(term) && store.cluster_id() != FROM_BACKUP {
         return 0;
     }
-    let reached = store.revision().unsigned_abs().saturating_mul(MICROS_PER_REVISION);
+    let elapsed = store.revision().unsigned_abs().saturating_mul(MICROS_PER_REVISION);
+    let reached = REVISION_EPOCH.saturating_add(elapsed);
     ((jump_from(reached) - reached) / MICROS_PER_REVISION).clamp(1, RESTORE_BUMP_MAX)
 }
 

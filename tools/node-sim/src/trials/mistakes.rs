@@ -10,6 +10,7 @@ use fastrand::Rng;
 use skiff::{
     Builder, Consistency, Host, Node, OptionsError, StartError,
     backup::{self, Restore},
+    recover::{RecoverError, Recovery},
 };
 use skiff_kv::{Command, Kv};
 use skiff_sim_kernel::Machine;
@@ -32,7 +33,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 const WRITES: usize = 20;
 
 pub(super) async fn of_an_operator(rng: &mut Rng) {
-    let choice = rng.u32(..3);
+    let choice = rng.u32(..4);
     let (sender, ended) = oneshot::channel();
     let main = async move {
         forget_the_directory().await;
@@ -40,6 +41,7 @@ pub(super) async fn of_an_operator(rng: &mut Rng) {
         match choice {
             0 => list_a_wrong_address(nodes).await,
             1 => restart_and_read(nodes).await,
+            2 => recover_beside_a_leader(nodes).await,
             _ => restore_everywhere(nodes).await,
         }
         let _awaited_below = sender.send(());
@@ -143,6 +145,15 @@ async fn restart_and_read(nodes: Vec<Node<Kv>>) {
     stop(&nodes[2]).await;
     write(&nodes[0], "missed").await;
     require_current(&start(member(2)).await, 2 * WRITES).await;
+}
+
+/// A stopped member is recovered, although the others have a leader.
+async fn recover_beside_a_leader(nodes: Vec<Node<Kv>>) {
+    stop(&nodes[2]).await;
+    write(&nodes[0], "missed").await;
+    let recovered = Recovery::new("/data/2").plan().and_then(|plan| plan.execute());
+    let is_refused = matches!(recovered, Err(RecoverError::LeaderAlive { .. }));
+    require!(is_refused, Instances, "beside a leader, a recovery gave {recovered:?}");
 }
 
 /// One backup is restored on every member.
