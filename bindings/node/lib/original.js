@@ -305,7 +305,7 @@ class Original {
     node.state = { name: state };
     this.term = term;
     if (state === 'follower') this.timerReset();
-    if (state === 'leader' && this.noop && this.core.hasUncommitted()) {
+    if (state === 'leader' && this.noop && this.core.needsNoop()) {
       this.command(this.noop, node.options.commandTimeout, () => {});
     }
     if (state === 'leader') this.backend.update();

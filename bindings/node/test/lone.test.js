@@ -14,9 +14,9 @@ const Store = require('./support/store');
 const IDS = ['a', 'b', 'c'];
 
 // Every node has the store's data under its ID, and collects its errors.
-const launch = (t, persistence, ids = IDS, network = new Network()) =>
+const launch = (t, persistence, ids = IDS, network = new Network(), options = {}) =>
   ids.map((id) => {
-    const node = start(t, { id, persistence, transport: network.transport(id), commandTimeout: 60_000 });
+    const node = start(t, { id, persistence, transport: network.transport(id), commandTimeout: 60_000, ...options });
     node.errors = [];
     return node.on('error', (error) => node.errors.push(error));
   });
@@ -103,4 +103,32 @@ test('empty nodes that have elected themselves become one cluster', async (t) =>
   meet(nodes);
   await assertOneCluster(nodes, store, ['later']);
   assert.deepStrictEqual(Object.keys(store.meta('a').log[0]), ['term', 'command']);
+});
+
+test('nodes that have elected themselves are separate if each appends right after joining', async (t) => {
+  const nodes = launch(t, new Store());
+  await electAlone(nodes);
+  meet(nodes);
+  for (const node of nodes) node.command(node.id, () => {});
+  await assertSeparate(nodes);
+});
+
+test('a cluster stays one if its members restart and join late, also with noopCommand', async (t) => {
+  const store = new Store();
+  const first = launch(t, store);
+  meet(first);
+  await assertOneCluster(first, store, ['later']);
+  await Promise.all(first.map((node) => node.stop()));
+  // No member has applied its last entry.
+  for (const id of IDS) {
+    const meta = store.meta(id);
+    store.metas.set(id, JSON.stringify({ ...meta, log: [...Array.from(meta.log), { term: meta.log[0].term, command: 'tail' }] }));
+  }
+
+  const nodes = launch(t, store, IDS, new Network(), { noopCommand: 'noop' });
+  await electAlone(nodes);
+  meet(nodes);
+  await eventually(() => IDS.every((id) => store.appliedBy(id).includes('noop')));
+  for (const node of nodes) assert.deepStrictEqual([store.appliedBy(node.id).slice(0, 3), node.errors], [['later', 'tail', 'noop'], []]);
+  assert.ok(IDS.every((id) => Array.from(store.meta(id).log).every((entry) => !entry.loneLeader)));
 });

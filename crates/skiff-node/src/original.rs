@@ -200,11 +200,11 @@ impl Original {
         self.node.as_ref()?.leader().map(ToOwned::to_owned)
     }
 
-    /// Returns whether the log ends with entries that are not known to be committed.
+    /// Returns whether a new leader needs a command to commit the entries of earlier terms.
     #[napi]
     #[must_use]
-    pub fn has_uncommitted(&self) -> bool {
-        self.node.as_ref().is_some_and(|node| node.raft().committed() < node.raft().last().index)
+    pub fn needs_noop(&self) -> bool {
+        self.node.as_ref().is_some_and(Node::needs_noop)
     }
 
     /// Returns the current log time of a node that keeps its history, in whole milliseconds.

@@ -237,6 +237,12 @@ impl Node {
 
     /// Adds a peer as a voter. The membership is set directly, without consensus.
     fn join(&mut self, name: String) {
+        // A member that joins its peers late after a restart has elected itself. Its log may lack
+        // committed entries, so it needs their votes.
+        let has_shared_log = self.raft.last().index > Index::ZERO && !self.has_own_log();
+        if has_shared_log && self.elected_alone == Some(self.raft.term()) {
+            self.raft.resign(self.now);
+        }
         // A call times out after half the minimum election timeout, so that the leader can repeat a
         // lost call before the follower starts an election.
         let timeout = self.settings.min_election_timeout / 2;
@@ -246,11 +252,35 @@ impl Node {
         self.step_core(CoreInput::SetMembership { membership: Box::new(membership) });
     }
 
-    /// Records the current term if a leader without peers has just appended its first entry.
+    /// Whether the log ends in a lone term of this node.
+    fn has_own_log(&self) -> bool {
+        let lone = self.lone_terms.get(self.raft.last().term);
+        lone.is_some_and(|lone| lone.leader == self.settings.id)
+    }
+
+    /// Whether a new leader needs a command to commit the entries of earlier terms. A node that has
+    /// yet to join its peers must not commit their common log alone.
+    #[must_use]
+    pub fn needs_noop(&self) -> bool {
+        let may_commit = !self.outgoing.is_empty() || self.has_own_log();
+        may_commit && self.raft.committed() < self.raft.last().index
+    }
+
+    /// Records the current term if a leader that has elected itself has just appended its first
+    /// entry, and no majority of its peers follows it yet. Each of those may have done the same.
     fn record_lone_term(&mut self) {
         let Position { term, index } = self.raft.last();
-        let is_alone = self.settings.may_have_peers && self.outgoing.is_empty();
-        if is_alone && self.raft.is_leader() && term == self.raft.term() {
+        let is_first = self.elected_alone == Some(term)
+            && self.raft.is_leader()
+            && term == self.raft.term()
+            && self.raft.term_at(index.prev()) != Some(term);
+        if !is_first || !self.settings.may_have_peers {
+            return;
+        }
+        let peers = self.raft.status().peers;
+        let follows =
+            |id| id == self.raft.id() || peers.get(&id).is_some_and(|peer| peer.heard.is_some());
+        if self.outgoing.is_empty() || !self.raft.membership().has_quorum(follows) {
             let leader = self.settings.id.clone();
             self.lone_terms.record(LoneTerm { term: term.0, index: index.0, leader });
         }
