@@ -11,7 +11,7 @@ use crate::{
 const TERM_LEAP_MAX: u64 = 1 << 32;
 /// A leap counts from this term at least. A restored cluster may continue at any term below it, and
 /// its new members may start at the term before that jump.
-const TERM_LEAP_BASE: u64 = 1 << 53;
+const TERM_LEAP_BASE: u64 = 3 << 51;
 
 impl Raft {
     /// Makes the first election due within `delay` nanoseconds of the end of any lease promise. A
@@ -28,7 +28,9 @@ impl Raft {
     /// on to process the message.
     pub(crate) fn check_term(&mut self, from: NodeId, term: Term, message: &Message) -> bool {
         let current = self.local.hard.term;
-        if term.0.saturating_sub(current.0.max(TERM_LEAP_BASE)) > TERM_LEAP_MAX {
+        // A cluster with a fixed membership is never restored.
+        let base = if self.local.config.options.fixed_membership { 0 } else { TERM_LEAP_BASE };
+        if term.0.saturating_sub(current.0.max(base)) > TERM_LEAP_MAX {
             return false;
         }
         match message {
