@@ -115,12 +115,16 @@ impl Import {
             }
             lease => Err(corrupt(format_args!("lease {:x} has another ID", lease.id))),
         })?;
+        let mut last_change = 0;
         database.rows("key", |key, value| {
             let ((revision, is_delete), kv): (_, KeyValue) =
                 (parse_revision(&key)?, decode(value)?);
             // The row's key alone marks a deletion. A put repeats its revision in the value, with a
             // `version` that counts the puts since the key was created.
             let is_put = kv.mod_revision == revision && (1..COUNTER_MAX).contains(&kv.version);
+            if !kv.key.is_empty() {
+                last_change = revision;
+            }
             // An empty row changes no key. A restore that raises the revision, so that clients
             // never see it go back, records the new revision in such a row.
             match kv.key.is_empty() {
@@ -133,10 +137,9 @@ impl Import {
             }
             Ok(())
         })?;
-        // Another revision means that etcd has continued from Skiff's export. Earlier releases did
-        // not record theirs.
-        let is_move =
-            meta.exported.map_or(meta.has_index, |revision| revision != loader.revision());
+        // A later change means that etcd has continued from Skiff's export. A restore that merely
+        // raised the revision does not. Earlier releases did not record their exports.
+        let is_move = meta.exported.map_or(meta.has_index, |revision| last_change > revision);
         let store = loader.finish(is_move);
         Ok(Self { keys_without_lease: store.leases().orphans(), store, is_move })
     }

@@ -53,10 +53,6 @@ impl Loader {
         }
     }
 
-    pub(crate) const fn revision(&self) -> i64 {
-        self.0.revision
-    }
-
     /// `is_move` tells etcd's own data from a backup of Skiff.
     pub(crate) fn finish(mut self, is_move: bool) -> Store {
         self.0.cluster_id = if is_move { FROM_ETCD } else { FROM_BACKUP };
