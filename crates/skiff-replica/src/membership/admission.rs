@@ -9,7 +9,8 @@
 //! the same. By default, a request therefore counts only if the node is *expected*: a member has
 //! reached the node by dialling an address of its own peer list, or the address of the member that
 //! the node would replace. The name and address that a node advertises prove nothing, because
-//! separate networks reuse both.
+//! separate networks reuse both. The wrong address can also be in a member's list, so a node asks
+//! only the cluster that its own list leads to.
 
 use skiff_core::{Change, Membership, Node, NodeId, Raft, quorum};
 use skiff_storage::InstanceId;
@@ -22,7 +23,7 @@ use crate::{
     event::Event,
     lineage::Lineage,
     local::{Local, SECOND},
-    peers::{Dial, Links},
+    peers::{Dial, Links, Peer},
     policy::Admission,
     types::LinkId,
     view::{View, member_at, member_named},
@@ -38,17 +39,26 @@ pub(crate) fn policy(local: &Local) -> Admission {
     local.settings.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
 }
 
-/// Adds this node's request for admission to its hello.
-pub(crate) fn request(hello: &mut Hello, is_new: bool, cx: &Context) {
+/// Adds this node's request for admission to its hello on `link`.
+pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
     let local = &cx.local;
     let had_cluster = cx.local.identity.instance.is_some();
-    if is_new && (had_cluster || cx.links().listed().any(|dial| !dial.is_own)) {
+    if is_new && (had_cluster || leads_to_listed_cluster(link, cx.links())) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
     // A node declines to replace a member by naming itself as its former self.
     if local.settings.forbid_replacement && !had_cluster {
         hello.former = local.id();
     }
+}
+
+/// Whether `link` is to an address of the peer list, or to a member of an instance that answers at
+/// one. A node that may have been dialled by mistake asks for nothing.
+fn leads_to_listed_cluster(link: LinkId, links: &Links) -> bool {
+    let instance_at = |link| links.peer(link).and_then(Peer::instance);
+    let theirs = instance_at(link);
+    let mut listed = links.listed().filter_map(|dial| dial.link);
+    listed.any(|own| own == link || (theirs.is_some() && instance_at(own) == theirs))
 }
 
 /// The peer on this connection, if it belongs to no cluster.

@@ -263,7 +263,7 @@ pub(super) fn hello(
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }
     // Only a node in `Phase::New` may ask to join, as a voter or as a learner.
-    admission::request(&mut hello, matches!(phase, Phase::New), cx);
+    admission::request(&mut hello, link, matches!(phase, Phase::New), cx);
     hello
 }
 
