@@ -111,8 +111,11 @@ impl Timer {
     pub(crate) fn append_if_due(&mut self, member: Option<&mut Member>, cx: &mut Context) {
         self.deadline = match (member, &self.wanted) {
             // An earlier leader's entry may have fired the timer, so all of them are applied first.
+            // A rival instance would fire it too.
             (Some(member), Some((due, _)))
-                if member.raft.is_caught_up_leader() && !member.raft.holds_proposals() =>
+                if member.raft.is_caught_up_leader()
+                    && !member.raft.holds_proposals()
+                    && cx.peers.rival(cx.local.now).is_none() =>
             {
                 Some(self.lead(*due, member, cx))
             }

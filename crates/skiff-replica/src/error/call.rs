@@ -157,8 +157,8 @@ pub enum ReadError {
     Other(Box<wire::Refusal>),
     /// The node has not replayed its log since it started, so its state may lack acknowledged data.
     #[error(
-        "the node is not ready: it has not replayed its log since it started; wait for the replay, \
-         whose progress is in the node's status. If there is no leader, start a majority of the \
+        "the node is not ready: it has not replayed its log since it started, or has yet to join; \
+         its status shows what it waits for. If a member has no leader, start a majority of the \
          voters, or see `skiff recover --help` if they are permanently lost"
     )]
     NotReplayed,

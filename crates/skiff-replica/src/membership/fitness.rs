@@ -67,6 +67,10 @@ pub(crate) fn of(member: &Member, application: &Application, cx: &Context) -> Fi
         return Fitness::Unable;
     }
     let now = cx.local.now;
+    // As the leader, this node would refuse the commands of members that have no rival.
+    if cx.peers.rival(now).is_some() {
+        return Fitness::Unable;
+    }
     let silence = cx.local.timeouts.peer_silence;
     let timeout = cx.local.timeouts.election;
     let max_age = timeout.saturating_mul(LATENCY_TIMEOUTS);

@@ -24,7 +24,8 @@ pub(super) enum Reason {
     Stuck {
         on: Index,
     },
-    /// The application cannot serve. A voter that is not current may be blocked by the same command.
+    /// The application cannot serve, or the node has a rival instance. A voter that is not current
+    /// may be blocked by the same command.
     Unavailable,
     LastResort,
     /// The disk stays far slower than those of a quorum.

@@ -337,7 +337,7 @@ fn urgent_reason(member: &Member, application: &Application, cx: &Context) -> Op
         Some(Reason::Disk)
     } else if let Some(on) = member.overdue(&cx.local) {
         Some(Reason::Stuck { on })
-    } else if application.is_unavailable() {
+    } else if cx.peers.rival(cx.local.now).is_some() || application.is_unavailable() {
         Some(Reason::Unavailable)
     } else {
         None

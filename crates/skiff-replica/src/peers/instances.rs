@@ -107,7 +107,8 @@ impl Peers {
     ) {
         let description = format!(
             "this node has created instance {} alone, but its listed peer at {address} belongs to \
-             instance {theirs}, so they are two clusters with separate data",
+             instance {theirs}, so they are two clusters with separate data; if that is intended, \
+             remove the address from the peer list (--peers)",
             local.instance()
         );
         let conflict = Conflict { instance: theirs, description, fails_readiness: true };

@@ -223,6 +223,45 @@ fn by_default_only_a_node_at_a_members_address_replaces_that_member() {
 }
 
 #[test]
+fn a_wiped_member_does_not_join_another_cluster_that_lists_it() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let member = followers(&world, &leader).remove(0);
+    world.add("staging", bootstrap());
+    world.run(SECOND);
+    world.join("staging", &format!("{member}:1"));
+    world.crash(&member);
+    world.wipe(&member);
+    world.start(&member);
+    world.run(30 * SECOND);
+    assert_eq!(members(&world, "staging"), ["staging"]);
+    assert_eq!(world.status(&member).instance, world.status(&leader).instance);
+}
+
+#[test]
+fn a_leader_with_a_rival_hands_over_to_a_member_without_one() {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    for name in ["x", "y", "z"] {
+        world.add(name, Spec::peers(&["x", "y", "z"]));
+    }
+    world.run(3 * SECOND);
+    // The other cluster's member `z` claims the leader's address, and is then gone.
+    world.crash("z");
+    world.spec("z").address = Some(format!("{leader}:1"));
+    world.start("z");
+    world.run(3 * SECOND);
+    world.crash("z");
+    world.run(5 * SECOND);
+    assert!(world.status(&leader).conflicts.iter().any(|conflict| conflict.fails_readiness));
+    let others = followers(&world, &leader);
+    let successor = world.status(&others[0]).leader.expect("a leader").name;
+    assert_ne!(successor, leader);
+    let call = world.command(&successor, 1);
+    assert_eq!(world.wait(&call), Answer::Response(1));
+}
+
+#[test]
 fn a_new_member_answers_locally_only_once_it_has_caught_up() {
     let mut world = World::of_three();
     let leader = world.elect();

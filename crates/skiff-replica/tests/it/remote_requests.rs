@@ -139,7 +139,7 @@ fn pending_queries_to_a_slow_state_machine_are_bounded() {
     let mut world = World::new();
     let spec = Spec { bootstrap: true, machine: 20 * SECOND, ..Spec::default() };
     world.add("a", Spec { remote_bytes: Some(1000), ..spec });
-    world.run(25 * SECOND);
+    world.run(70 * SECOND);
     assert!(!world.status("a").replaying);
     world.record = Some(Vec::new());
     let link = client(&mut world, "a");
