@@ -122,7 +122,7 @@ const methods = {
 
   async replayed(options) {
     const { backend } = this.engine;
-    const explain = () => backend.replayProgress?.() ?? 'the log is not replayed yet, which needs a leader';
+    const explain = () => backend.replayProgress?.() ?? 'the state is not current yet, which needs a leader: see waiting_for and unready in status()';
     const limits = { ...check.limits(options), lifetime: backend.membership, explain };
     await backend.observers.during(wait(promised(() => backend.replayed()), limits));
   },

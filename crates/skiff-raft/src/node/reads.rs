@@ -128,8 +128,7 @@ impl<M: Snapshots> Node<M> {
     /// As [`ready`](Self::ready).
     pub async fn replayed(&self) -> Result<(), NodeError> {
         let options = &self.shared.options;
-        // A short command timeout must not keep the read from ever completing.
-        let timeout = options.command_timeout.max(options.max_election_timeout);
+        let mut timeout = options.command_timeout;
         loop {
             self.await_status(|status| status.is_ready() && !status.replaying).await?;
             // The replay does not cover the commands that a restarted member missed.
@@ -139,6 +138,8 @@ impl<M: Snapshots> Node<M> {
                 Ok(()) => return Ok(()),
                 // The node has stopped or is excluded, but its last status can still look ready.
                 Err(ReadError::Stopped) => return self.await_status(|_| false).await,
+                // Each attempt has a later read index, which a lagging node needs longer to reach.
+                Err(ReadError::Timeout) => timeout = timeout.saturating_mul(2),
                 Err(_) => sleep(options.heartbeat_interval).await,
             }
         }
