@@ -198,7 +198,8 @@ const featureOptions = (options, basic) => {
   if (!options.transport && (options.noopCommand ?? null) !== null) {
     warnings.push('options.noopCommand is ignored: only a node with a transport needs it');
   }
-  if (features.rejoin && options.bootstrap) {
+  const hasOtherPeer = options.peers?.some((/** @type {string} */ peer) => peer !== options.listen && peer !== options.advertise);
+  if (features.rejoin && options.bootstrap && !hasOtherPeer) {
     warnings.push('options.rejoin is ignored, because the node would create a second cluster: replace bootstrap with peers');
   }
   if (features.timer && features.timers === false) warnings.push('options.timers is false, so no timer fires while this node leads');

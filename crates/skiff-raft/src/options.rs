@@ -487,6 +487,16 @@ impl Options {
         peers.find(|peer| !own.contains(&Some(peer)))
     }
 
+    /// Whether a removed or diverged node starts over. It must not if it would then create a
+    /// second, empty cluster. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejoins(&self) -> bool {
+        let lists_a_node = self.peers.as_ref().is_some_and(|peers| !peers.is_empty());
+        let bootstraps = (self.bootstrap || lists_a_node) && !self.forbid_bootstrap;
+        self.rejoin && !(bootstraps && self.other_peer().is_none())
+    }
+
     /// Checks the names that a node without data would store.
     pub(crate) fn check_new_names(&self) -> Result<(), OptionsError> {
         let mut names = self.id.iter().chain([&self.cluster]);

@@ -392,8 +392,7 @@ async fn open(
         fresh_name: options.id_generator.make(),
         fresh_node: NodeId(random_u128()?),
         on_lost_data: options.on_lost_data,
-        // A removed founder would otherwise create a second, empty cluster.
-        rejoin: options.rejoin && !options.bootstrap,
+        rejoin: options.rejoins(),
     };
     let dir = options.data_dir.clone();
     let open = move || {

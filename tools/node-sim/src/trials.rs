@@ -187,7 +187,8 @@ impl Trial {
                 plan.slowness.is_some() && is_memory && has_followers && has_spare
             }
             Self::Relay => is_memory && keeps_holds,
-            Self::Mistakes => plan.slowness.is_none(),
+            // It uses none of the plan's servers, so the slower plans with hosts would add nothing.
+            Self::Mistakes => !is_host && plan.slowness.is_none(),
             Self::SpaceReturns => is_host && is_memory && plan.voters == 3,
             Self::SegmentEnd => settings.segment_bytes == Some(start::SMALL_SEGMENT_BYTES as u64),
             Self::SplitWrite => settings.segment_bytes == Some(split_write::SEGMENT_BYTES),

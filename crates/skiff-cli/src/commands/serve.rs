@@ -282,8 +282,8 @@ async fn run_node<M: Snapshots>(
         drop(request_drain);
         let _closed = drained.await;
     };
-    // The library ignores `--rejoin` with `--bootstrap`, so a restart would only fail.
-    let may_rejoin = args.rejoin && !args.bootstrap;
+    // If the library ignores `--rejoin`, a restart would only fail.
+    let may_rejoin = node.options().rejoins();
     let supervised = supervise(&node, may_rejoin, args.stop_when_removed, shutdown, drain);
     let (restart, ()) = tokio::try_join!(supervised, served)?;
     Ok(restart)

@@ -201,7 +201,7 @@ impl<M: Snapshots> Builder<M> {
 
     /// Whether the node was given a directory or a persistence provider, or has its host's journal.
     fn has_storage(&self) -> bool {
-        let has_journal = self.group.as_ref().is_some_and(|group| group.host.journal().is_some());
+        let has_journal = self.group.as_ref().is_some_and(|it| it.host.options.data_dir.is_some());
         self.persistence.is_some() || self.options.data_dir.is_some() || has_journal
     }
 

@@ -118,8 +118,8 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["event"],
     &["status", "settings", "start", "lineage"],
     &["policy", "comparison", "commit_status", "taken_snapshot", "data_fault", "feed_task"],
-    &["machine", "level", "fencing"],
-    &["sessions"],
+    &["machine", "level"],
+    &["fencing", "sessions"],
     &["error"],
     &["types"],
 ];

@@ -92,8 +92,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Keeps all data in memory, so that the cluster loses it once a majority has restarted. That is
-    /// the default only for a node that does not [listen](Self::listen).
+    /// Keeps all data in memory, for data that is disposable. The cluster stalls once a majority has
+    /// restarted, and starts empty once all have. That is the default only for a node that does not
+    /// [listen](Self::listen).
     pub const fn in_memory(mut self) -> Self {
         self.options.in_memory = true;
         self
@@ -340,8 +341,8 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// If the node was removed from its cluster or has diverged, quarantines its data, without
-    /// deleting it, and rejoins as a new node. Has no effect otherwise, or with
-    /// [`bootstrap`](Self::bootstrap).
+    /// deleting it, and rejoins as a new node. Has no effect otherwise, or if the node would then
+    /// [create a cluster of one](Self::bootstrap).
     pub const fn rejoin(mut self) -> Self {
         self.options.rejoin = true;
         self

@@ -58,6 +58,7 @@ async fn a_foreign_cursor_is_an_error_also_before_the_node_has_joined() {
     let new = new.transport(cluster.network.transport()).start().await.unwrap();
     assert_eq!(new.cursor(), Cursor::START);
     let mut feed = new.feed_from(foreign).await.unwrap();
+    leader.join("d");
     assert_eq!(next_command(&mut feed).await.unwrap_err().code(), "EFOREIGNCURSOR");
 }
 

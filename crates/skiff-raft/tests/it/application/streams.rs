@@ -35,6 +35,7 @@ async fn the_stream_of_a_feed_ends_after_an_error() {
     let new = new.transport(cluster.network.transport()).start().await.unwrap();
     // The node learns only when it joins that this cursor is foreign.
     let feed = new.feed_from(Cursor::new(InstanceId(7), Index(1))).await.unwrap();
+    cluster.nodes[0].join("d");
     let items: Vec<_> = soon("the end", feed.into_stream().collect()).await;
     assert!(matches!(&items[..], [Err(error)] if error.code() == "EFOREIGNCURSOR"), "{items:?}");
 }
