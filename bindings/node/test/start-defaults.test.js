@@ -83,6 +83,20 @@ test('a node with a wrong address waits, and has the whole state once it is invi
   assert.strictEqual(await valueAfterReplay, 400);
 });
 
+test('a node that is restored under a new name refuses commands while the old majority runs', async (t) => {
+  const peers = await addresses(3);
+  const [old] = three(t, peers);
+  await old.replayed();
+  const file = await backup(old);
+  await old.stop();
+
+  const program = counter({ listen: peers[0], peers });
+  await Node.restore(file, program.options);
+  const restored = run(t, program);
+  await eventually(async () => restored.leader && (await restored.status()).unready);
+  await assert.rejects(restored.command(1), { code: 'EOTHERINSTANCE' });
+});
+
 test('nodes that were each restored refuse commands, reads and locks, and give backups', async (t) => {
   const peers = await addresses(3);
   const old = three(t, peers, { locks: true });
@@ -90,7 +104,8 @@ test('nodes that were each restored refuse commands, reads and locks, and give b
   const file = await backup(old[0]);
   await Promise.all(old.map((node) => node.stop()));
 
-  const programs = NAMES.map((id, at) => counter({ id, listen: peers[at], peers, locks: true }));
+  // The README's program sets no `id`, so the restored nodes have new names.
+  const programs = peers.map((listen) => counter({ listen, peers, locks: true }));
   for (const { options } of programs) await Node.restore(file, options);
   for (const node of programs.map((program) => run(t, program))) {
     await eventually(async () => node.leader && (await node.status()).unready);

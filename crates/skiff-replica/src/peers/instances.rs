@@ -18,6 +18,8 @@
 //!
 //! - an instance at least as large as this one, which lists this node's address;
 //! - an instance at an address of the peer list, if this node bootstrapped alone and is still alone;
+//! - the instance that this one was restored from, if it has a quorum elsewhere and lists this node's
+//!   address under another name, so that it is not superseded;
 //! - a sibling (see `siblings`).
 
 use std::collections::BTreeMap;
@@ -199,7 +201,14 @@ impl Peers {
             true => lineage.supersedes(Lineage::of(theirs)),
             false => lineage.is_later_than(Lineage::of(theirs)),
         };
-        let is_rival = shown.cluster == local.identity.cluster && theirs != ours && !is_outdated;
+        // A restored node supersedes its predecessor only under the name of the member at its address.
+        let is_unnoticed = has_address
+            && !has_name
+            && lineage.supersedes(Lineage::of(theirs))
+            && !lineage.shares_log_with(Lineage::of(theirs));
+        let is_rival = shown.cluster == local.identity.cluster
+            && theirs != ours
+            && (!is_outdated || is_unnoticed);
         if !is_rival || !(has_address || has_name) {
             return Ok(());
         }

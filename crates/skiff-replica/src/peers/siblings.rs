@@ -8,12 +8,15 @@
 //!
 //! # The design
 //!
-//! The restore or recovery records the *former members*. A node that has a former member's name and
+//! The restore or recovery records the *former members*. A node that has a former member's
 //! address *probes* the addresses of the others: it connects, reads the hello, and disconnects. It
 //! introduces itself as a client, so that a new node there does not take it for a cluster to join.
 //! A node that finds a sibling refuses commands and reads until that sibling has stopped.
 //!
-//! A copy for tests has a sibling's lineage too, and any node can claim a name. So a sibling counts
+//! A copy for tests has a sibling's lineage too. So a sibling counts only if this node has dialled
+//! it, at the address that it advertises: a former member's, or one of the user's peer list. Names
+//! do not count, because a program that sets none gets new ones with each restore. An import from
+//! another program records no former members, but its node may be given their addresses.
 //! only if this node has dialled it, at the address that it advertises, and if both have the names
 //! of former members. An address of the user's peer list qualifies too, for a cluster that was
 //! restored on other machines. An import from another program records no former members. Its node
@@ -44,8 +47,8 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
-    /// The other former members. Empty unless this node has the name of one.
-    former: Vec<Node>,
+    /// The number of former members.
+    former_size: usize,
     probes: Vec<Probe>,
 }
 
@@ -74,7 +77,7 @@ impl Siblings {
     /// Ends the probes that are no longer needed, and starts those that are due.
     pub(super) fn tick(&mut self, view: View<'_>, links: &mut Links, local: &mut Local) {
         if let Some(members) = view.members {
-            if members.nodes.len() > self.former.len() {
+            if members.nodes.len() >= self.former_size {
                 return self.end(local);
             }
             let is_taken = |probe: &mut Probe| member_at(members, &probe.address).is_some();
@@ -92,7 +95,6 @@ impl Siblings {
     }
 
     fn end(&mut self, local: &mut Local) {
-        self.former.clear();
         for probe in self.probes.drain(..) {
             probe.close(local);
         }
@@ -111,17 +113,15 @@ impl Peers {
     /// Starts to look for siblings, if this node has taken the place of one of the `former` members.
     pub(crate) fn look_for_siblings(&mut self, former: Membership, local: &Local) {
         let (own, others): (Vec<Node>, Vec<Node>) =
-            former.nodes.into_values().partition(|node| node.name == local.identity.name);
+            former.nodes.into_values().partition(|node| node.address == local.settings.address);
         if own.is_empty() {
             return;
         }
-        if own.iter().any(|node| node.address == local.settings.address) {
-            for node in others.iter().filter(|node| !node.address.is_empty()) {
-                let probe = Probe { address: node.address.clone(), stage: Stage::Due(local.now) };
-                self.siblings.probes.push(probe);
-            }
+        for node in others.iter().filter(|node| !node.address.is_empty()) {
+            let probe = Probe { address: node.address.clone(), stage: Stage::Due(local.now) };
+            self.siblings.probes.push(probe);
         }
-        self.siblings.former = others;
+        self.siblings.former_size = own.len() + others.len();
     }
 
     pub(crate) fn stop_probing(&mut self, local: &mut Local) {
@@ -175,8 +175,7 @@ impl Peers {
         let is_sibling = hello.standing == Standing::Member
             && theirs != ours
             && Lineage::of(ours).competes_with(Lineage::of(theirs));
-        let is_former = self.siblings.former.iter().any(|node| node.name == hello.name);
-        let is_in_place = hello.address == address && (is_former || Lineage::of(ours).is_import());
+        let is_in_place = hello.address == address;
         if !is_sibling || !is_in_place {
             return;
         }

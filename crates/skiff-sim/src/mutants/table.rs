@@ -845,7 +845,7 @@ mutants! {
     /// A node that finds a second restore stays ready.
     SiblingIgnored("sibling-ignored", Clusters, "one_cluster", "",
         "Two clusters with separate data both look healthy."),
-    /// A restored node counts as a sibling under any name and address.
+    /// A restored node counts as a sibling whatever address it advertises.
     CopyTakenForSibling("copy-taken-for-sibling", Clusters, "one_cluster", "",
         "A copy for tests makes a healthy cluster unready."),
     /// Any node in a former member's place counts as a sibling, whatever its origin.

@@ -245,7 +245,7 @@ fn stage<D: Disk>(
     if former_members::read(staging)?.is_none()
         && let Ok(Some(former)) = former_members::read(&staging.0)
     {
-        former_members::record(staging, &former, &member.name)?;
+        former_members::record(staging, &former)?;
     }
     // The survivor's own term and vote concern only the old instance. The new term must not be
     // below that of the last entry.

@@ -214,7 +214,7 @@ fn create_from<D: Disk>(
     if let Some(error) = opened.log.append(&[Write { hard_state, ..Write::default() }]).error {
         return Err(error);
     }
-    former_members::record(&disk, &info.meta.membership, &restore.name)?;
+    former_members::record(&disk, &info.meta.membership)?;
     let mut sink = opened.snapshots.begin(&meta(&info.meta, restore))?;
     let mut offset = 0;
     loop {

@@ -26,9 +26,9 @@ pub(crate) fn read<D: Disk>(disk: &D) -> Result<Option<Membership>, StoreError> 
     }
 }
 
-/// Writes the file, if the new member has the `name` of one of several `former` members.
-pub(crate) fn record<D: Disk>(disk: &D, former: &Membership, name: &str) -> Result<(), StoreError> {
-    if former.nodes.len() < 2 || former.nodes.values().all(|node| node.name != name) {
+/// Writes the file, if there were several `former` members.
+pub(crate) fn record<D: Disk>(disk: &D, former: &Membership) -> Result<(), StoreError> {
+    if former.nodes.len() < 2 {
         return Ok(());
     }
     let encoded = former.encode();
@@ -60,13 +60,12 @@ mod tests {
     use crate::disk::sim::SimDisk;
 
     #[test]
-    fn former_members_are_kept_for_a_namesake_and_ignored_if_corrupt() {
+    fn several_former_members_are_kept_and_ignored_if_corrupt() {
         let disk = SimDisk::new();
-        let mut former = Membership::of([NodeId(1), NodeId(2)]);
-        former.nodes.get_mut(&NodeId(1)).unwrap().name = "a".to_owned();
-        record(&disk, &former, "copy").unwrap();
+        record(&disk, &Membership::of([NodeId(1)])).unwrap();
         assert_eq!(read(&disk).unwrap(), None);
-        record(&disk, &former, "a").unwrap();
+        let former = Membership::of([NodeId(1), NodeId(2)]);
+        record(&disk, &former).unwrap();
         assert_eq!(read(&disk).unwrap(), Some(former));
 
         let intact = content(&disk).unwrap();

@@ -28,8 +28,8 @@ const SEED_INTERVAL: u64 = 4;
 enum Second {
     /// Has taken the place of `b`.
     Sibling,
-    /// A copy for tests at the address of `b`, under another name.
-    RenamedCopy,
+    /// Has taken the place of `b` under another name, as the node of a program that sets none.
+    RenamedSibling,
     /// A copy for tests with the name of `b`, to which the address of `b` leads by mistake.
     MovedCopy,
     /// Has the name and address of `b`, but descends from another cluster.
@@ -50,7 +50,7 @@ pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) 
         2 | 3 => check_instances(&mut lab, Second::Sibling, random),
         _ => {
             let others =
-                [Second::RenamedCopy, Second::MovedCopy, Second::Stranger, Second::Predecessor];
+                [Second::RenamedSibling, Second::MovedCopy, Second::Stranger, Second::Predecessor];
             let second = pick(random, &others);
             check_instances(&mut lab, second, random)
         }
@@ -84,7 +84,7 @@ fn check_instances(lab: &mut Lab<'_>, second: Second, random: &mut fastrand::Rng
         Second::Predecessor => old,
         _ => successor_of(old, random),
     };
-    let name = if second == Second::RenamedCopy { "copy" } else { "b" };
+    let name = if second == Second::RenamedSibling { "generated" } else { "b" };
     let address = if second == Second::MovedCopy { "elsewhere:1" } else { "b:1" };
     lab.start("a", "a:1", successor_of(old, random))?;
     lab.start(name, address, instance)?;
@@ -98,7 +98,9 @@ fn check_instances(lab: &mut Lab<'_>, second: Second, random: &mut fastrand::Rng
     for node in 0..2 {
         let conflicts = lab.nodes[node].process.replica().status().conflicts;
         let is_right = match second {
-            Second::Sibling => conflicts.iter().any(|conflict| conflict.fails_readiness),
+            Second::Sibling | Second::RenamedSibling => {
+                conflicts.iter().any(|conflict| conflict.fails_readiness)
+            }
             _ => conflicts.is_empty(),
         };
         must(is_right, || format!("{second:?}: node {node} has the conflicts {conflicts:?}"))?;
