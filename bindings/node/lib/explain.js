@@ -29,6 +29,7 @@ const PHRASES = [
 
   // Membership.
   ['by `skiff member add`', 'by addVoter(address) on a member'],
+  ['by `skiff member replace`', 'by replace(name, address)'],
   [/run `skiff member add ([^` ]+)`/g, 'call addVoter("$1") on a member'],
   [/run `skiff member remove ([^`]+)` or `skiff member replace \1 ADDRESS`/g, 'call remove("$1") or replace("$1", address) on a member'],
   [/run `skiff member replace ([^`]+) ([^` ]+)`/g, 'call replace("$1", "$2") on a member'],

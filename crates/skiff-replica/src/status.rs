@@ -478,7 +478,7 @@ impl fmt::Display for Waiting {
                 if !only_here.is_empty() {
                     write!(f, ", without {}", only_here.join(", "))?;
                 }
-                Ok(())
+                f.write_str(": give both the same list, or stop it if it is for another cluster")
             }
             Self::Founder { name } => write!(f, "`{name}` is about to bootstrap the cluster"),
             Self::Entries { first, last, lost: false } => write!(
@@ -498,7 +498,10 @@ impl fmt::Display for Waiting {
                     "`{name}` at {address} belongs to instance {instance}, which has not admitted this node yet"
                 )?;
                 if reason.is_empty() {
-                    return f.write_str(": it may need an invitation, as by `skiff member add`");
+                    return f.write_str(
+                        ": it may need an invitation, as by `skiff member add`, or by `skiff \
+                         member replace` if it has lost a member's data",
+                    );
                 }
                 write!(f, ": {reason}")
             }

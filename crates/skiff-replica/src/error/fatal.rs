@@ -232,7 +232,7 @@ pub enum ReplicaError {
     },
     /// This node bootstrapped a new cluster while its original cluster still exists.
     #[error(
-        "node `{name}` bootstrapped instance {ours} of the cluster by itself, but {peer} of instance {theirs} already lists its name or address as a member. Keep this data directory: it holds the only copy of any writes that this node accepted. To return to instance {theirs}, start the node without bootstrap, on its original directory or on a new one"
+        "node `{name}` bootstrapped instance {ours} of the cluster by itself, but {peer} of instance {theirs} already lists its name or address as a member. Keep this data directory: it holds the only copy of any writes that this node accepted. To return to instance {theirs}, start the node without bootstrap and with the other members as its peers, on its original directory or on a new one"
     )]
     SecondInstance {
         /// This node's name.

@@ -24,6 +24,7 @@ use crate::{
     commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
+    local::SECOND,
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
     requests::{Operation, Path, Stage, validation},
@@ -163,9 +164,10 @@ impl Replica {
         );
         uses_data.then(|| {
             Refused::other_instance(format!(
-                "{}; this node refuses commands and reads until the nodes of one instance are \
+                "{}; this node refuses commands and reads until {} s after the other instance has \
                  stopped: back both up, and keep one",
-                rival.description
+                rival.description,
+                self.cx.local.timeouts.conflict.div_ceil(SECOND)
             ))
         })
     }

@@ -68,7 +68,8 @@ fn mismatched_peer_lists_block_bootstrap_and_are_reported() {
     world.run(20 * SECOND);
     assert!(instances(&world).is_empty());
     let words = waits(&world, "a");
-    let expected = "`c` at c:1 has a different peer list, without a";
+    let expected = "`c` at c:1 has a different peer list, without a: give both the same list, or \
+                    stop it if it is for another cluster";
     assert!(words.contains(&expected.to_owned()), "{words:?}");
     let words = waits(&world, "c");
     assert!(words.iter().any(|words| words.contains("with a")), "{words:?}");

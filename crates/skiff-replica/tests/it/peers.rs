@@ -329,7 +329,7 @@ fn listed_peer_that_connects_first_is_not_reported_as_a_list_mismatch() {
         peer.meets(&mut world, "a");
         world.run(SECOND);
         let words: Vec<_> = world.status("a").waiting_for.iter().map(ToString::to_string).collect();
-        let reported = words.iter().any(|w| w.ends_with("has a different peer list, with z"));
+        let reported = words.iter().any(|w| w.contains("has a different peer list, with z:"));
         assert_eq!(reported, stranger, "{words:?}");
         assert!(words.contains(&"no response from b:1".to_owned()), "{words:?}");
     }
