@@ -18,7 +18,7 @@ use std::{
 };
 
 use serde_json::json;
-use skiff::{Admission, Builder, Client, Node, NodeStanding, Role, Status};
+use skiff::{Admission, Builder, Client, Node, NodeError, NodeStanding, Role, Status};
 use skiff_kv::Kv;
 use tokio::runtime::Runtime;
 
@@ -26,7 +26,7 @@ use crate::common::{Server, Wait, finish, free_address, path, skiff, such_that};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Most of a row's time is spent waiting.
-const CONCURRENT_ROWS: usize = 6;
+const CONCURRENT_ROWS: usize = 3;
 /// Covers an automatic replacement, which takes 16 s, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Several election timeouts, in which a waiting node would have created or joined a cluster.
@@ -268,7 +268,8 @@ impl Site<'_> {
     fn stop(&self, running: Vec<Running>) {
         for running in running {
             if let Running::Library(Some(node)) = running {
-                let _may_have_failed = self.runtime.block_on(node.stop());
+                // Only a completed stop frees the directory. The node may have failed before.
+                while let Err(NodeError::StopTimeout(_)) = self.runtime.block_on(node.stop()) {}
             }
         }
     }
@@ -277,7 +278,7 @@ impl Site<'_> {
         let address = &self.addresses[node];
         self.runtime.block_on(async {
             let client = Client::<Kv>::new("skiff", [address]).unwrap();
-            client.with_timeout(Duration::from_secs(1)).status(address).await.ok()
+            client.with_timeout(Duration::from_secs(5)).status(address).await.ok()
         })
     }
 
@@ -332,11 +333,11 @@ impl Site<'_> {
             (0..wiped).for_each(|node| fs::remove_dir_all(self.dir(node)).unwrap());
         }
         let mut nodes = Vec::new();
-        for node in 0..3 {
+        for (node, name) in NAMES.into_iter().enumerate() {
             let options = row.options_of(node);
             let can_init = options.directory && !self.dir(node).exists();
             if options.init && self.init(node, options) != can_init {
-                return Err(format!("the success of `init` on {} is not {can_init}", NAMES[node]));
+                return Err(format!("the success of `init` on {name} is not {can_init}"));
             }
             nodes.push(self.start(node, options));
         }

@@ -166,7 +166,8 @@ impl<'a> Mover<'a> {
         view: &View,
         choice: &mut Choice<'s>,
     ) -> Result<(), Setback> {
-        let leader = view.leader.as_ref().ok_or(Setback::Transient(choice.without_leader()))?;
+        let leader =
+            view.leader.as_ref().ok_or_else(|| Setback::Transient(choice.without_leader()))?;
         let is_joint = view.members.iter().any(|it| it.role() == MemberRole::Leaving);
         if is_joint || view.members.iter().all(|it| it.name != self.source) {
             return Err(Setback::Transient(UNFINISHED));
