@@ -172,7 +172,7 @@ impl Site<'_> {
 
     fn builder(&self, node: usize, options: Options) -> Builder<Kv> {
         let mut builder = Node::builder().state_machine(Kv::default());
-        builder = builder.id(NAMES[node]).listen(&self.addresses[node]).isolated(false);
+        builder = builder.id(NAMES[node]).listen(&self.addresses[node]);
         if options.peers {
             builder = builder.peers(&self.addresses);
         }
