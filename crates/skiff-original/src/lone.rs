@@ -4,10 +4,10 @@
 //! each other, their logs hold different commands under the same index and term. Raft would take
 //! those logs to match, and the 2014 protocol has no cluster ID that could show otherwise.
 //!
-//! So a node records each *lone term*: a term in which it has elected itself, and has appended before
-//! any peers followed it. The term's first entry is saved with the node's ID, and every call lists the lone terms of the caller's log.
-//! Followers adopt them with the entries. A cluster whose nodes join in time has none, so neither
-//! its calls nor its saved entries change.
+//! So a node records each *lone term*: a term in which it has elected itself, and has appended
+//! before any peers followed it. The term's first entry is saved with the node's ID, and every call
+//! lists the lone terms of the caller's log. Followers adopt them with the entries. A cluster whose
+//! nodes join in time has none, so neither its calls nor its saved entries change.
 //!
 //! For example, `a` and `b` have each committed entry 1 in term 1. A call of `a` lists term 1 with
 //! the leader `a`. The log of `b` has that term from another leader, so `b` rejects the call.

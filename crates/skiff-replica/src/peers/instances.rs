@@ -201,7 +201,8 @@ impl Peers {
             true => lineage.supersedes(Lineage::of(theirs)),
             false => lineage.is_later_than(Lineage::of(theirs)),
         };
-        // A restored node supersedes its predecessor only under the name of the member at its address.
+        // A restored node supersedes its predecessor only under the name of the member at its
+        // address.
         let is_unnoticed = has_address
             && !has_name
             && lineage.supersedes(Lineage::of(theirs))

@@ -28,8 +28,8 @@
 //! # An example
 //!
 //! A backup of `a`, `b` and `c` is restored on `a` and on `b`. Each finds the other, and both
-//! refuse requests. The operator starts `b` on an empty directory, and the conflict on `a` expires. Once `b`
-//! and `c` are added, `a` stops probing.
+//! refuse requests. The operator starts `b` on an empty directory, and the conflict on `a` expires.
+//! Once `b` and `c` are added, `a` stops probing.
 
 use skiff_core::{Instant, Membership, Node};
 use skiff_storage::InstanceId;

@@ -93,8 +93,8 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Keeps all data in memory, for data that is disposable. The cluster stalls once a majority has
-    /// restarted, and starts empty once all have. That is the default only for a node that does not
-    /// [listen](Self::listen).
+    /// restarted, and starts empty once all have. A node that [listens](Self::listen) needs either
+    /// this or a place for its data, such as [`data_dir`](Self::data_dir).
     pub const fn in_memory(mut self) -> Self {
         self.options.in_memory = true;
         self
