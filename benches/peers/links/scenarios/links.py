@@ -9,7 +9,6 @@ from cluster import Cluster, Node
 from disk import DEFAULT_SYNC_MS
 from etcd_client import REQUEST_ERRORS
 from figures import Figure
-from lab import System
 from load import Load
 from system import wait_for
 
@@ -81,11 +80,9 @@ async def catch_up(cluster: Cluster, megabits: int, megabytes: int) -> list[Figu
 
     load = Load(cluster)
     async with load.through(cluster.nodes):
-        # Skiff's new member joins by itself.
-        if cluster.lab.system is System.ETCD:
-            await leader.client.add_member(joiner.peer_url)
-            # The new member exits if it asks a follower that has not applied the change yet.
-            await asyncio.sleep(1)
+        await leader.client.add_member(joiner.peer_url)
+        # etcd's new member exits if it asks a follower that has not applied the change yet.
+        await asyncio.sleep(1)
         started_at = time.monotonic()
         joiner.start([*cluster.nodes, joiner], is_joining=True)
         await wait_for("the new member to catch up", has_caught_up, seconds=120)
