@@ -298,6 +298,7 @@ async fn supervise<M: Snapshots>(
     shutdown: Pin<&mut impl Future<Output = ()>>,
     drain: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
+    let mut is_removed = false;
     tokio::select! {
         // A pending shutdown takes precedence over a restart.
         biased;
@@ -306,7 +307,10 @@ async fn supervise<M: Snapshots>(
             logging::status("this node was removed while it was down; rejoining as a new node");
             return node.stop().await.map(|()| true).map_err(Failure::node);
         }
-        () = removal(node), if stops_when_removed && !may_rejoin => logging::status(REMOVED),
+        () = removal(node), if stops_when_removed && !may_rejoin => {
+            logging::status(REMOVED);
+            is_removed = true;
+        }
         result = report_changes(node) => return match result {
             Err(error) if error.may_rejoin() => {
                 logging::status(error);
@@ -320,7 +324,11 @@ async fn supervise<M: Snapshots>(
     // A second signal may skip the graceful shutdown: that loses no data, only the handover.
     signals::unless_interrupted(async {
         drain.await;
-        node.stop().await.map_err(Failure::node)
+        match node.stop().await {
+            // `kubeadm reset` deletes the directory right after the removal. Nobody needs that data.
+            Err(NodeError::Fatal(ReplicaError::Store { .. })) if is_removed => Ok(()),
+            stopped => stopped.map_err(Failure::node),
+        }
     })
     .await?;
     logging::status("stopped");
