@@ -106,5 +106,5 @@ fn peer_list_mismatch_is_reported_with_the_peer_name() {
     let line = first.wait_for_line("has a different peer list");
     let whose = [format!("`second` at {other}"), format!("`third` at {stranger}")];
     assert!(whose.iter().any(|node| line.contains(node)), "{line}");
-    assert!(line.ends_with(", with third"), "{line}");
+    assert!(line.contains(", with third: give both the same list"), "{line}");
 }
