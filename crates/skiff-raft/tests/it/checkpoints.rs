@@ -313,7 +313,8 @@ async fn stop_waits_for_the_final_checkpoint() {
     let medium = Medium::default();
     let node = start(&disk, &medium, u64::MAX).await.unwrap();
     add(&node, 10).await;
-    let last = until(&node, |status| status.applied == status.last).await.applied;
+    let last = node.status().await.last;
+    until(&node, |status| status.applied == last).await;
     let shut = medium.gate.lock().unwrap();
     let stopping = node.clone();
     let stopping = tokio::spawn(async move { stopping.stop().await });
