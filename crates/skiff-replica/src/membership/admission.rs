@@ -43,10 +43,7 @@ pub(crate) fn policy(local: &Local) -> Admission {
 pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
     let local = &cx.local;
     let had_cluster = cx.local.identity.instance.is_some();
-    // Open admission trusts every peer, so the node also joins if all its listed peers have moved.
-    let is_open = local.settings.admission == Some(Admission::Open);
-    let asks_any_peer = is_open && cx.links().listed().any(|dial| !dial.is_own);
-    if is_new && (had_cluster || asks_any_peer || leads_to_listed_cluster(link, cx.links())) {
+    if is_new && (had_cluster || leads_to_listed_cluster(link, cx.links())) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
     // A node declines to replace a member by naming itself as its former self.
