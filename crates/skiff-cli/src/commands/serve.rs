@@ -325,7 +325,7 @@ async fn supervise<M: Snapshots>(
     signals::unless_interrupted(async {
         drain.await;
         match node.stop().await {
-            // `kubeadm reset` deletes the directory right after the removal. Nobody needs that data.
+            // `kubeadm reset` deletes the directory right after the removal. The data is obsolete.
             Err(NodeError::Fatal(ReplicaError::Store { .. })) if is_removed => Ok(()),
             stopped => stopped.map_err(Failure::node),
         }
