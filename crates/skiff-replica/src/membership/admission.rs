@@ -43,7 +43,8 @@ pub(crate) fn policy(local: &Local) -> Admission {
 pub(crate) fn request(hello: &mut Hello, link: LinkId, is_new: bool, cx: &Context) {
     let local = &cx.local;
     let had_cluster = cx.local.identity.instance.is_some();
-    if is_new && (had_cluster || leads_to_listed_cluster(link, cx.links())) {
+    let may_ask = || leads_to_listed_cluster(link, cx.links()) || accepts_unlisted(link, cx);
+    if is_new && (had_cluster || may_ask()) {
         hello.joins = if local.settings.learner { Joins::AsLearner } else { Joins::AsVoter };
     }
     // A node declines to replace a member by naming itself as its former self.
@@ -59,6 +60,24 @@ fn leads_to_listed_cluster(link: LinkId, links: &Links) -> bool {
     let theirs = instance_at(link);
     let mut listed = links.listed().filter_map(|dial| dial.link);
     listed.any(|own| own == link || (theirs.is_some() && instance_at(own) == theirs))
+}
+
+/// Whether this node asks the peer on `link` because its own list leads to no cluster, as when all
+/// listed peers have moved. Only open admission allows that: the node cannot tell this case from a
+/// machine that was reassigned to a cluster that has not started yet.
+fn accepts_unlisted(link: LinkId, cx: &Context) -> bool {
+    let links = cx.links();
+    let local = &cx.local;
+    if local.settings.admission != Some(Admission::Open) {
+        return false;
+    }
+    let has_peers = links.listed().any(|dial| !dial.is_own);
+    let mut answering = links.listed().filter_map(|dial| links.peer(dial.link?));
+    let finds_cluster = answering.any(Peer::is_member);
+    // A member that dials this node can be faster than the answers of the listed peers.
+    let since = links.peer(link).and_then(|peer| links.connected_since(peer.node));
+    let has_waited = since.is_some_and(|since| local.now.since(since) >= local.timeouts.peer_list);
+    has_peers && !finds_cluster && has_waited
 }
 
 /// The peer on this connection, if it belongs to no cluster.

@@ -238,6 +238,36 @@ fn a_wiped_member_does_not_join_another_cluster_that_lists_it() {
     assert_eq!(world.status(&member).instance, world.status(&leader).instance);
 }
 
+/// Wipes a member of three, and starts it with a peer list at which no node answers.
+fn wiped_with_unreachable_peers(admission: Option<Admission>) -> (World, String) {
+    let mut world = World::of_three();
+    let leader = world.elect();
+    let member = followers(&world, &leader).remove(0);
+    world.crash(&member);
+    world.wipe(&member);
+    *world.spec(&member) = Spec::peers(&["x", "y"]);
+    world.spec(&member).settings.admission = admission;
+    world.start(&member);
+    world.run(30 * SECOND);
+    (world, member)
+}
+
+/// The machine may now belong to another cluster, whose nodes have not started yet.
+#[test]
+fn by_default_a_wiped_member_waits_while_none_of_its_peers_answers() {
+    let (world, member) = wiped_with_unreachable_peers(None);
+    assert_eq!(world.status(&member).standing, Standing::Fresh);
+    let waits = waits(&world, &member);
+    assert!(waits.contains("no response from x:1"), "{waits}");
+    assert!(waits.contains("skiff member replace"), "{waits}");
+}
+
+#[test]
+fn under_open_admission_a_wiped_member_rejoins_although_its_peers_have_moved() {
+    let (world, member) = wiped_with_unreachable_peers(Some(Admission::Open));
+    assert!(world.status(&member).voter);
+}
+
 #[test]
 fn a_leader_with_a_rival_hands_over_to_a_member_without_one() {
     let mut world = World::of_three();

@@ -869,6 +869,9 @@ mutants! {
     /// A follower does not tell the leader that it lists a new node.
     FollowersListIgnored("followers-list-ignored", Clusters, "operators", "",
         "A node that a member lists never joins."),
+    /// Under open admission, a new node asks only the cluster that its peer list leads to.
+    MovedPeersAwaited("moved-peers-awaited", Scenario("moved-peers"), "liveness", "",
+        "A wiped member never rejoins after its peers have moved."),
     /// A cluster of one ignores that a listed peer belongs to another instance.
     ListedRivalIgnored("listed-rival-ignored", Clusters, "operators", "",
         "Nodes that were each initialised serve separate data."),

@@ -6,7 +6,7 @@
 use fastrand::Rng;
 
 use super::{
-    Action, ClientCall, ClockKnobs, CommandKind, Cut, Fault, Feature, MS, MarkKnobs,
+    Action, ClientCall, ClockKnobs, CommandKind, Cut, Damage, Fault, Feature, MS, MarkKnobs,
     PermanentFault, Request, Restriction, SECOND, SimPlan, SnapshotKnobs, Successor, Who,
 };
 use crate::random::stream;
@@ -65,6 +65,7 @@ impl Scenario {
         Self { name: "resumed-backups", make: resumed_backups },
         Self { name: "finishing-task", make: finishing_task },
         Self { name: "full-after-install", make: full_after_install },
+        Self { name: "moved-peers", make: moved_peers },
     ];
 
     /// Looks up a scenario by name.
@@ -432,6 +433,17 @@ fn resumed_backups(mut draft: Draft) -> Draft {
         draft = draft.fault(resumed_at + number * 10 * MS, Fault::Snapshot { who });
     }
     draft.fault(crash_at, Fault::Crash { who, power: false, down: MS }).calls(Request::Command)
+}
+
+/// A member loses its data after both other members have left the addresses of its peer list.
+fn moved_peers(mut draft: Draft) -> Draft {
+    let down = draft.random.u64(MS..100 * MS);
+    let wipe = Fault::Damage { who: Who::Node(2), damage: Damage::Wipe, place: 1, down };
+    draft.plan.nanos = START + 4 * LONG;
+    draft
+        .fault(START, Fault::Move { who: LEADER, down })
+        .fault(START + LONG, Fault::Move { who: Who::Node(1), down })
+        .fault(START + 3 * LONG, wipe)
 }
 
 /// A plan under construction.
