@@ -308,3 +308,24 @@ async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure>
         _ => Failure::failed(nodes.unreachable_message(client)),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_may_still_complete_exits_as_unknown() {
+        let matches = MemberList::augment_args(clap::Command::new("t")).get_matches_from(["t"]);
+        let args = <MemberList as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+        for (error, exit) in [
+            (ChangeError::NotLeader { leader: None }, Exit::Failed),
+            (ChangeError::Busy { bytes: 1 }, Exit::Failed),
+            (ChangeError::Timeout { begun: false }, Exit::Failed),
+            (ChangeError::Timeout { begun: true }, Exit::Unknown),
+            (ChangeError::Disconnected, Exit::Unknown),
+            (ChangeError::Stopped, Exit::Unknown),
+        ] {
+            assert_eq!(change_error(&args.nodes, &error).exit, exit, "{error}");
+        }
+    }
+}
