@@ -435,15 +435,15 @@ fn resumed_backups(mut draft: Draft) -> Draft {
     draft.fault(crash_at, Fault::Crash { who, power: false, down: MS }).calls(Request::Command)
 }
 
-/// A member loses its data after both other members have left the addresses of its peer list.
+/// A member loses its data. Before it is replaced, both others leave the addresses that it lists.
 fn moved_peers(mut draft: Draft) -> Draft {
     let down = draft.random.u64(MS..100 * MS);
     let wipe = Fault::Damage { who: Who::Node(2), damage: Damage::Wipe, place: 1, down };
-    draft.plan.nanos = START + 4 * LONG;
+    draft.plan.nanos = START + 3 * LONG;
     draft
-        .fault(START, Fault::Move { who: LEADER, down })
-        .fault(START + LONG, Fault::Move { who: Who::Node(1), down })
-        .fault(START + 3 * LONG, wipe)
+        .fault(START, wipe)
+        .fault(START + LONG, Fault::Move { who: LEADER, down })
+        .fault(START + 2 * LONG, Fault::Move { who: Who::Node(1), down })
 }
 
 /// A plan under construction.
