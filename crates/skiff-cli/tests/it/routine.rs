@@ -114,6 +114,17 @@ fn a_node_that_was_removed_while_down_rejoins_at_its_first_start() {
     cluster.run_until(&["member", "list"], "n2");
 }
 
+/// `kubeadm reset` deletes the directory while the removed member is still stopping.
+#[cfg(unix)]
+#[test]
+fn a_removed_node_exits_with_0_although_its_directory_is_gone() {
+    let mut cluster = Cluster::bootstrapped_with(|_| vec!["--stop-when-removed"]);
+    cluster.ok(&["transfer", "--to", "n0"]);
+    fs::remove_dir_all(cluster.dir(2)).unwrap();
+    Cluster::ok_at(cluster.address(0), &["member", "remove", "n2"]);
+    assert_eq!(cluster.server(2).ended().code(), Some(0), "{:#?}", cluster.server(2).output());
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn a_backup_removes_only_abandoned_files() {
