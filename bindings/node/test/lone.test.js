@@ -96,6 +96,41 @@ for (const founder of IDS) {
   });
 }
 
+test('a founder that restarts and joins late does not lead without the commands that it missed', async (t) => {
+  const store = new Store();
+  const network = new Network();
+  const [founder, ...others] = launch(t, store, IDS, network);
+  await electAlone([founder, ...others]);
+  await founder.command('first');
+  meet([founder, ...others]);
+  await eventually(() => IDS.every((id) => store.appliedBy(id).includes('first')));
+  await founder.stop();
+  await eventually(() => others.some((node) => node.leader === node.id));
+  await others.find((node) => node.leader === node.id).command('missed');
+
+  // Its elections have raised the founder's term while it was cut off.
+  store.metas.set('a', JSON.stringify({ ...store.meta('a'), currentTerm: 1000 }));
+  const [late] = launch(t, store, ['a'], network);
+  await electAlone([late]);
+  for (const { id } of others) late.join(id);
+  await eventually(() => store.meta('b').currentTerm > 1000 && store.meta('c').currentTerm > 1000);
+  await assertOneCluster([late, ...others], store, ['first', 'missed', 'later']);
+});
+
+test('a lone node that has restarted grows when empty nodes join it', async (t) => {
+  const store = new Store();
+  const [first] = launch(t, store, ['a']);
+  await electAlone([first]);
+  await first.command('first');
+  await first.stop();
+
+  const nodes = launch(t, store);
+  await electAlone(nodes);
+  meet(nodes);
+  await eventually(() => nodes.every((node) => node.leader === 'a'));
+  await assertOneCluster(nodes, store, ['first', 'later']);
+});
+
 test('empty nodes that have elected themselves become one cluster', async (t) => {
   const store = new Store();
   const nodes = launch(t, store);

@@ -198,6 +198,13 @@ impl Raft {
         }
     }
 
+    /// Makes a node that does not lead start an election without waiting for its timeout.
+    pub fn campaign(&mut self, now: Instant) {
+        if !self.is_leader() && self.stopped.is_none() {
+            self.advance(now, Self::election_timeout);
+        }
+    }
+
     /// Runs one step at `now`, and the checks that follow every step.
     fn advance(&mut self, now: Instant, step: impl FnOnce(&mut Self)) {
         let before = self.local.config.check_invariants.then(|| PreviousState::of(self));

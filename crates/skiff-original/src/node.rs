@@ -239,10 +239,13 @@ impl Node {
 
     /// Adds a peer as a voter. The membership is set directly, without consensus.
     fn join(&mut self, name: String) {
-        // A member that joins its peers late after a restart has elected itself. Its log may lack
-        // committed entries, so it needs their votes.
-        let has_shared_log = self.raft.last().index > Index::ZERO && !self.has_own_log();
-        if has_shared_log && self.elected_alone == Some(self.raft.term()) {
+        // A node that joins its peers late after a restart has elected itself. Its log may lack
+        // committed entries, so it needs their votes. That also holds for a log that it began alone,
+        // because it does not know whether its cluster has grown since.
+        let last = self.raft.last();
+        let has_old_log = last.index > Index::ZERO && last.term < self.raft.term();
+        let needs_votes = has_old_log && self.elected_alone == Some(self.raft.term());
+        if needs_votes {
             self.raft.resign(self.now);
         }
         // A call times out after half the minimum election timeout, so that the leader can repeat a
@@ -252,6 +255,10 @@ impl Node {
         let voters = self.outgoing.iter().map(|calls| calls.id).chain([self.raft.id()]);
         let membership = Membership::of(voters);
         self.step_core(CoreInput::SetMembership { membership: Box::new(membership) });
+        // The peers may be empty, and must not elect one of themselves first.
+        if needs_votes && self.has_own_log() {
+            self.raft.campaign(self.now);
+        }
     }
 
     /// Whether the log ends in a lone term of this node.
