@@ -86,6 +86,8 @@ pub struct Settings {
     pub admission: Option<Admission>,
     /// The node never creates a cluster, alone or with its peers.
     pub forbid_bootstrap: bool,
+    /// The node may have been emptied to rejoin its cluster, so its list creates no cluster of one.
+    pub rejoins: bool,
     /// An empty node does not ask to replace the member that has its name or address.
     pub forbid_replacement: bool,
     /// The most log, in bytes, retained for a slow member. `None`: 128 MiB or twice the newest
@@ -236,6 +238,7 @@ impl Settings {
             compare_every: Some(1 << 20),
             admission: None,
             forbid_bootstrap: false,
+            rejoins: false,
             forbid_replacement: false,
             retained_log_bytes: None,
             feed_hold_bytes: 0,

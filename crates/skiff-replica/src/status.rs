@@ -317,6 +317,8 @@ pub struct TrailsBy {
 pub enum Waiting {
     /// No peers are configured.
     Peers,
+    /// The node is to rejoin a cluster, but its peer list leads only to itself.
+    RejoinsAlone,
     /// This node's peer list is not [closed](crate::Input::CloseList) yet.
     OwnList,
     /// A peer is unreachable.
@@ -449,6 +451,10 @@ impl fmt::Display for Waiting {
         match self {
             Self::Peers => f.write_str(
                 "no peers are configured: add peers, or bootstrap a single-node cluster",
+            ),
+            Self::RejoinsAlone => f.write_str(
+                "the peer list leads only to this node, which was started with --rejoin: list a \
+                 member of its cluster, or remove that option to create a new cluster",
             ),
             Self::BootstrapForbidden => f.write_str(
                 "this node has no data and bootstrapping is forbidden, so it waits to be added to a \

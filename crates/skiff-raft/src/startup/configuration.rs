@@ -38,6 +38,7 @@ pub(super) fn configure(settings: &mut Settings, options: &Options, payload_max:
     // staleness work for a while without a quorum. A group ignores this, so that it can sleep.
     settings.track_staleness = true;
     settings.forbid_bootstrap = options.forbid_bootstrap;
+    settings.rejoins = options.rejoins();
     // A node with an empty directory normally asks to replace the member that has its name. If lost
     // data is to be refused, it asks only with `rejoin`. An operator can still replace the member.
     settings.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;

@@ -157,6 +157,11 @@ impl Agreement {
         if !survey.has_peers() && !is_alone && survey.waits.is_empty() {
             survey.waits.push(Waiting::Peers);
         }
+        // The node took another name of its own address for a peer, and may have quarantined its
+        // data to rejoin there. A cluster of one would be a second cluster.
+        if !survey.has_peers() && local.settings.rejoins && survey.waits.is_empty() {
+            survey.waits.push(Waiting::RejoinsAlone);
+        }
         if survey.waits.is_empty() {
             // All listed nodes agree on the list, so only one of them finds itself first.
             match survey.list.first() {
@@ -206,6 +211,7 @@ impl Survey {
             !matches!(
                 wait,
                 Waiting::Peers
+                    | Waiting::RejoinsAlone
                     | Waiting::OwnList
                     | Waiting::PeerList { .. }
                     | Waiting::Founder { .. }

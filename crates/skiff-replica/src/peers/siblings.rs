@@ -17,13 +17,9 @@
 //! it, at the address that it advertises: a former member's, or one of the user's peer list. Names
 //! do not count, because a program that sets none gets new ones with each restore. An import from
 //! another program records no former members, but its node may be given their addresses.
-//! only if this node has dialled it, at the address that it advertises, and if both have the names
-//! of former members. An address of the user's peer list qualifies too, for a cluster that was
-//! restored on other machines. An import from another program records no former members. Its node
-//! may be given their addresses, and a sibling at a dialled address then counts under any name.
 //!
-//! An address is probed until a member or another cluster has it, or until the cluster has its
-//! former size.
+//! An address is probed until a member or another cluster has it. The search ends once the cluster
+//! has its former size, so that a copy at a spare address cannot stop a complete cluster.
 //!
 //! # An example
 //!
@@ -112,6 +108,7 @@ impl Probe {
 impl Peers {
     /// Starts to look for siblings, if this node has taken the place of one of the `former` members.
     pub(crate) fn look_for_siblings(&mut self, former: Membership, local: &Local) {
+        self.siblings.former_size = former.nodes.len();
         let (own, others): (Vec<Node>, Vec<Node>) =
             former.nodes.into_values().partition(|node| node.address == local.settings.address);
         if own.is_empty() {
@@ -121,7 +118,12 @@ impl Peers {
             let probe = Probe { address: node.address.clone(), stage: Stage::Due(local.now) };
             self.siblings.probes.push(probe);
         }
-        self.siblings.former_size = own.len() + others.len();
+    }
+
+    /// Whether a cluster of `members` may still be one of several restores of the same data.
+    pub(crate) fn expects_siblings(&self, members: &Membership, local: &Local) -> bool {
+        let size = members.nodes.len();
+        size == 1 || size < self.siblings.former_size || Lineage::of(local.instance()).is_import()
     }
 
     pub(crate) fn stop_probing(&mut self, local: &mut Local) {

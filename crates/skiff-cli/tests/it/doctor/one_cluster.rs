@@ -10,7 +10,7 @@ use super::{
     run,
 };
 use crate::{
-    common::{Cluster, eventually, free_address, name, path},
+    common::{Cluster, Server, eventually, free_address, name, path, wait_until_removed},
     http_server::ask,
 };
 
@@ -91,6 +91,47 @@ fn nodes_that_are_restored_at_new_addresses_find_each_other_as_peers() {
         cluster.start(node);
     }
     (0..2).for_each(|node| assert_unready(&cluster, node));
+}
+
+#[test]
+fn a_copy_at_a_spare_peer_address_does_not_stop_a_restored_cluster() {
+    let mut cluster = stopped();
+    let spare = free_address();
+    let peers = format!("{},{spare}", cluster.nodes());
+    restore(&cluster, 0);
+    for node in 0..3 {
+        if node > 0 {
+            fs::remove_dir_all(cluster.dir(node)).unwrap();
+        }
+        cluster.serve(node, &["--peers", &peers, "--no-bootstrap"]);
+    }
+    cluster.run_until(&["status"], "leads 3 voters");
+
+    let copy = cluster.dir(4);
+    let place = ["--id", "drill", "--listen", &spare, "--data-dir", path(&copy)];
+    run(&[&["restore", path(&cluster.dir(3))], &place[..]].concat());
+    let _copy = Server::start(&place);
+    cluster.server(0).wait_for_line("`drill` belongs to cluster instance");
+    let status = Cluster::ok_at(cluster.address(0), &["status"]);
+    assert!(!status.contains("separately"), "{status}");
+    cluster.ok(&["put", "k", "w"]);
+}
+
+#[test]
+fn a_removed_node_that_lists_only_itself_creates_no_cluster_when_it_rejoins() {
+    let mut cluster = Cluster::bootstrapped();
+    cluster.ok(&["member", "remove", "n2"]);
+    wait_until_removed(&cluster.dir(2));
+    // The node learns only by dialling that this address is its own.
+    let alias = free_address();
+    let runtime = Runtime::new().unwrap();
+    relay(&runtime, &alias, cluster.address(2));
+    // The second start finds the directory already emptied.
+    for _ in 0..2 {
+        cluster.kill(2);
+        cluster.serve(2, &["--peers", &alias, "--bootstrap", "--rejoin"]);
+        cluster.server(2).wait_for_line("the peer list leads only to this node");
+    }
 }
 
 #[test]
