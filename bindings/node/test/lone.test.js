@@ -124,7 +124,7 @@ test('a lone node that has restarted grows when empty nodes join it', async (t) 
   await first.command('first');
   await first.stop();
 
-  const nodes = launch(t, store);
+  const nodes = launch(t, store, [...IDS, 'd', 'e']);
   await electAlone(nodes);
   meet(nodes);
   await eventually(() => nodes.every((node) => node.leader === 'a'));

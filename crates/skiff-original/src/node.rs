@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use skiff_core::{
     Config, Entry as CoreEntry, Fault, HardState, Index, Input as CoreInput, Instant, LogTime,
-    Membership, NodeId, Options, Payload, Position, Raft, Recovered, StartError, Term, Token,
-    WriteId,
+    Membership, NodeId, Options, Payload, Position, Raft, Recovered, StartError, StateName, Term,
+    Token, WriteId,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -35,6 +35,8 @@ use crate::{
 const CHUNK_BYTES: usize = 256 << 10;
 /// The maximum size of a command, and of all uncommitted entries.
 const COMMAND_BYTES: usize = 256 << 20;
+/// The shortest heartbeat interval or election timeout, in nanoseconds.
+const INTERVAL_MIN: u64 = 1_000_000;
 
 /// A Raft node without I/O. Call [`step`](Self::step) with an input, call [`poll`](Self::poll)
 /// until it returns `None`, then wait for the next input or the [`deadline`](Self::deadline).
@@ -166,10 +168,12 @@ impl Node {
                             self.step_core(CoreInput::Message { from, term, message });
                         }
                     }
-                    None if calls.on_failure(call) => {
-                        self.step_core(CoreInput::Unreachable { node: from });
+                    None => {
+                        let delay = self.settings.heartbeat_interval.max(INTERVAL_MIN);
+                        if calls.on_failure(call, self.now.after(delay)) {
+                            self.step_core(CoreInput::Unreachable { node: from });
+                        }
                     }
-                    None => {}
                 }
             }
             Input::Saved { save, done: true } => {
@@ -255,8 +259,9 @@ impl Node {
         let voters = self.outgoing.iter().map(|calls| calls.id).chain([self.raft.id()]);
         let membership = Membership::of(voters);
         self.step_core(CoreInput::SetMembership { membership: Box::new(membership) });
-        // The peers may be empty, and must not elect one of themselves first.
-        if needs_votes && self.has_own_log() {
+        // The peers may be empty, and must not elect one of themselves first. A campaign asks only
+        // the peers that were joined before it began, so each further peer needs a new one.
+        if needs_votes || (has_old_log && self.raft.state() == StateName::Candidate) {
             self.raft.campaign(self.now);
         }
     }
@@ -337,9 +342,9 @@ fn config(own_id: NodeId, settings: &Settings) -> Config {
     let configured_max = settings.max_election_timeout;
     let in_flight_max = settings.calls_at_once.max(1);
     Config {
-        heartbeat_interval: settings.heartbeat_interval.max(1_000_000),
-        min_election_timeout: configured_min.min(configured_max).max(1_000_000),
-        max_election_timeout: configured_min.max(configured_max).max(1_000_000),
+        heartbeat_interval: settings.heartbeat_interval.max(INTERVAL_MIN),
+        min_election_timeout: configured_min.min(configured_max).max(INTERVAL_MIN),
+        max_election_timeout: configured_min.max(configured_max).max(INTERVAL_MIN),
         window_messages: in_flight_max,
         append_bytes: CHUNK_BYTES,
         apply_bytes: CHUNK_BYTES,

@@ -27,6 +27,7 @@ pub(crate) struct OutgoingCalls {
     calls: BTreeMap<u64, SentCall>,
     /// The messages that wait for the number of calls in flight to fall below the limit.
     queue: VecDeque<Queued>,
+    retry: Option<Retry>,
     /// The timeout of the next call. It doubles after a timeout, and halves after a fast reply.
     timeout: u64,
     /// The lower limit of `timeout`.
@@ -42,6 +43,13 @@ struct Queued {
     term: Term,
     /// A vote request or an Append.
     message: Message,
+}
+
+/// A vote request that has failed, and is queued again later.
+#[derive(Clone, Debug)]
+struct Retry {
+    request: Queued,
+    at: Instant,
 }
 
 /// A call without a reply.
@@ -67,7 +75,7 @@ impl OutgoingCalls {
         let calls = BTreeMap::new();
         let queue = VecDeque::new();
         let min_timeout = timeout.min(CALL_TIMEOUT_MAX);
-        Self { id, name, calls, queue, timeout, min_timeout, rejections: 0 }
+        Self { id, name, calls, queue, retry: None, timeout, min_timeout, rejections: 0 }
     }
 
     /// Queues a message. Heartbeats are merged or replaced, so that they do not accumulate behind a
@@ -179,21 +187,28 @@ impl OutgoingCalls {
     }
 
     /// Removes a call that has failed. Returns whether the call was still in flight.
-    pub(crate) fn on_failure(&mut self, call: u64) -> bool {
-        self.calls.remove(&call).is_some_and(|sent| !sent.timed_out)
+    ///
+    /// A vote request is repeated at `retry_at`. Otherwise empty peers that start a moment later
+    /// could elect one of themselves before they hear of this node's log.
+    pub(crate) fn on_failure(&mut self, call: u64, retry_at: Instant) -> bool {
+        let Some(sent) = self.calls.remove(&call).filter(|sent| !sent.timed_out) else {
+            return false;
+        };
+        self.retry = sent.vote_request().map(|request| Retry { request, at: retry_at });
+        true
     }
 
     /// Times out the overdue calls, and queues their vote requests again. Returns whether any call
     /// timed out, in which case the connection must be replaced.
     pub(crate) fn expire(&mut self, now: Instant) -> bool {
+        if let Some(retry) = self.retry.take_if(|retry| retry.at <= now) {
+            self.queue.push_back(retry.request);
+        }
         let mut expired = false;
         for sent in self.calls.values_mut().filter(|sent| !sent.timed_out && sent.deadline <= now) {
             sent.timed_out = true;
             expired = true;
-            if let CallKind::Vote { last } = sent.kind {
-                let message = Message::Vote { last, transfer: false };
-                self.queue.push_back(Queued { term: sent.term, message });
-            }
+            self.queue.extend(sent.vote_request());
         }
         if expired {
             // The connection will be closed, so its other calls cannot expect a reply either.
@@ -207,7 +222,16 @@ impl OutgoingCalls {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.calls.values().filter(|sent| !sent.timed_out).map(|sent| sent.deadline).min()
+        let timeouts = self.calls.values().filter(|sent| !sent.timed_out).map(|sent| sent.deadline);
+        timeouts.chain(self.retry.as_ref().map(|retry| retry.at)).min()
+    }
+}
+
+impl SentCall {
+    /// The message that repeats this call, if it requests a vote.
+    fn vote_request(&self) -> Option<Queued> {
+        let CallKind::Vote { last } = self.kind else { return None };
+        Some(Queued { term: self.term, message: Message::Vote { last, transfer: false } })
     }
 }
 

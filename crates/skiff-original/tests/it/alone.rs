@@ -148,3 +148,67 @@ fn every_wait_between_failed_elections_is_within_the_configured_range() {
         }
     }
 }
+
+/// A node with one saved entry, which has elected itself and then joined `peers`. Also returns the
+/// time of the joins.
+fn joined_late(peers: &[&str]) -> (Node, Instant) {
+    let settings = Settings {
+        id: "me".to_owned(),
+        heartbeat_interval: 50 * MS,
+        min_election_timeout: 150 * MS,
+        max_election_timeout: 300 * MS,
+        calls_at_once: 1,
+        may_have_peers: true,
+        seed: 7,
+    };
+    // Release 0.1.3 did not record that an entry was committed alone.
+    let log = [Entry { term: 1, command: "7".into(), lone_leader: None }].into_iter().collect();
+    let saved = Saved { term: 1, voted_for: None, log, applied: 1 };
+    let mut node = Node::new(Instant(0), settings, saved).unwrap();
+    let now = node.deadline().unwrap();
+    node.step(now, Input::Timeout);
+    vote_requests(&mut node, now);
+    assert!(node.raft().is_leader());
+    for name in peers {
+        node.step(now, Input::Joined { name: (*name).to_owned() });
+    }
+    (node, now)
+}
+
+/// Completes all saves, and fails all vote requests. Returns the peers that were asked.
+fn vote_requests(node: &mut Node, now: Instant) -> Vec<usize> {
+    let mut asked = Vec::new();
+    while let Some(output) = node.poll() {
+        match output {
+            Output::Save(save) => node.step(now, Input::Saved { save: save.save, done: true }),
+            Output::Call { peer, call, question: Question::RequestVote(_) } => {
+                asked.push(peer);
+                node.step(now, Input::Answered { peer, call, answer: None });
+            }
+            _ => {}
+        }
+    }
+    asked
+}
+
+/// Empty peers would otherwise elect one of themselves, and lack the node's entries.
+#[test]
+fn node_that_joins_late_asks_every_peer_for_its_vote_at_once() {
+    let (mut node, now) = joined_late(&["b", "c", "d", "e"]);
+    assert_eq!(vote_requests(&mut node, now), [0, 1, 2, 3]);
+}
+
+/// A peer that starts later then gets the request before its own first election.
+#[test]
+fn failed_vote_request_is_repeated_after_a_heartbeat_interval() {
+    let (mut node, mut now) = joined_late(&["b"]);
+    let term = node.raft().term();
+    assert_eq!(vote_requests(&mut node, now), [0]);
+    for _ in 0..2 {
+        now = now.after(50 * MS);
+        assert_eq!(node.deadline(), Some(now));
+        node.step(now, Input::Timeout);
+        assert_eq!(vote_requests(&mut node, now), [0]);
+    }
+    assert_eq!(node.raft().term(), term);
+}
