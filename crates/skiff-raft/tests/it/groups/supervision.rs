@@ -54,6 +54,15 @@ async fn stored_groups_start_beside_a_faulty_one_and_only_create_bootstraps() {
     assert!(matches!(groups.start(2).await, Err(StartError::Host(HostError::Stopped))));
 }
 
+#[tokio::test]
+async fn a_group_of_one_is_created_although_its_replicas_may_rejoin() {
+    let site = Site::new();
+    let host = site.builder(0).start().await.unwrap();
+    let groups = host.supervise(|_, it| fast(it).state_machine(Counter::default()).rejoin());
+    let node = groups.unwrap().create(1, [host.address()]).await.unwrap();
+    soon("the creation", node.ready()).await.unwrap();
+}
+
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
 /// Panics at the first three commands that any group applies.
