@@ -18,14 +18,17 @@
 //! do not count, because a program that sets none gets new ones with each restore. An import from
 //! another program records no former members, but its node may be given their addresses.
 //!
-//! An address is probed until a member or another cluster has it. The search ends once the cluster
-//! has its former size, so that a copy at a spare address cannot stop a complete cluster.
+//! An address is probed until a member or another cluster has it, or until the cluster has its
+//! former size. A single copy at a spare address of the peer list must not stop a complete cluster
+//! either. There, a sibling counts only if this cluster is incomplete or the sibling has grown.
 //!
 //! # An example
 //!
 //! A backup of `a`, `b` and `c` is restored on `a` and on `b`. Each finds the other, and both
 //! refuse requests. The operator starts `b` on an empty directory, and the conflict on `a` expires.
 //! Once `b` and `c` are added, `a` stops probing.
+
+use std::collections::BTreeMap;
 
 use skiff_core::{Instant, Membership, Node};
 use skiff_storage::InstanceId;
@@ -43,9 +46,11 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
-    /// The number of former members.
+    /// The number of former members. Only the restored or recovered node knows it.
     former_size: usize,
     probes: Vec<Probe>,
+    /// The sibling that was last found at each address of the peer list.
+    listed: BTreeMap<String, InstanceId>,
 }
 
 #[derive(Debug)]
@@ -120,10 +125,23 @@ impl Peers {
         }
     }
 
-    /// Whether a cluster of `members` may still be one of several restores of the same data.
-    pub(crate) fn expects_siblings(&self, members: &Membership, local: &Local) -> bool {
+    /// Records a conflict if the node at `address` of the peer list is a sibling that counts.
+    pub(crate) fn check_listed_peer(
+        &mut self,
+        address: &str,
+        hello: &Hello,
+        members: &Membership,
+        local: &mut Local,
+    ) {
+        let Some(theirs) = sibling_at(address, hello, local) else { return };
+        self.siblings.listed.insert(address.to_owned(), theirs);
+        let has_grown = self.siblings.listed.values().filter(|one| **one == theirs).count() > 1;
         let size = members.nodes.len();
-        size == 1 || size < self.siblings.former_size || Lineage::of(local.instance()).is_import()
+        let is_incomplete = size == 1 || size < self.siblings.former_size;
+        // An import has no former size.
+        if has_grown || is_incomplete || Lineage::of(local.instance()).is_import() {
+            self.record_sibling(theirs, hello, local);
+        }
     }
 
     pub(crate) fn stop_probing(&mut self, local: &mut Local) {
@@ -167,26 +185,34 @@ impl Peers {
         if hello.cluster != local.identity.cluster {
             return self.siblings.probes.retain(|probe| probe.address != address);
         }
-        self.check_for_sibling(&address, hello, local);
+        if let Some(theirs) = sibling_at(&address, hello, local) {
+            self.record_sibling(theirs, hello, local);
+        }
     }
 
-    /// Records a conflict if the node that this one has found by dialling `address` is a sibling.
-    pub(crate) fn check_for_sibling(&mut self, address: &str, hello: &Hello, local: &mut Local) {
-        let ours = local.instance();
-        let Some(theirs) = hello.instance.map(InstanceId) else { return };
-        let is_sibling = hello.standing == Standing::Member
-            && theirs != ours
-            && Lineage::of(ours).competes_with(Lineage::of(theirs));
-        let is_in_place = hello.address == address;
-        if !is_sibling || !is_in_place {
-            return;
-        }
+    fn record_sibling(&mut self, theirs: InstanceId, hello: &Hello, local: &mut Local) {
         let description = format!(
-            "this node (instance {ours}) and `{}` at {address} (instance {theirs}) were restored \
-             or recovered separately, so they are two clusters with separate data",
-            hello.name.escape_debug()
+            "this node (instance {}) and `{}` at {} (instance {theirs}) were restored or recovered \
+             separately, so they are two clusters with separate data",
+            local.instance(),
+            hello.name.escape_debug(),
+            hello.address
         );
         let conflict = Conflict { instance: theirs, description, fails_readiness: true };
         self.conflicts.record(conflict, local);
     }
+}
+
+/// The instance of the node that this one has found by dialling `address`, if it is a sibling.
+fn sibling_at(address: &str, hello: &Hello, local: &Local) -> Option<InstanceId> {
+    let ours = local.instance();
+    let theirs = InstanceId(hello.instance?);
+    let is_sibling = hello.standing == Standing::Member
+        && theirs != ours
+        && Lineage::of(ours).competes_with(Lineage::of(theirs));
+    let is_in_place = hello.address == address;
+    if !is_sibling || !is_in_place {
+        return None;
+    }
+    Some(theirs)
 }

@@ -421,10 +421,9 @@ impl Replica {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
                 let is_listed = self.cx.links().listed().any(|dial| dial.link == Some(link));
-                let expects_siblings = members
-                    .is_some_and(|members| self.cx.peers.expects_siblings(members, &self.cx.local));
-                if is_listed && expects_siblings && contested.is_none() {
-                    self.cx.peers.check_for_sibling(&address, &peer.hello, &mut self.cx.local);
+                if let Some(members) = members.filter(|_| is_listed && contested.is_none()) {
+                    let cx = &mut self.cx;
+                    cx.peers.check_listed_peer(&address, &peer.hello, members, &mut cx.local);
                 }
                 if is_listed && is_member && self.is_new_cluster_of_one() {
                     self.cx.peers.listed_peer_is_apart(&address, theirs, &mut self.cx.local);

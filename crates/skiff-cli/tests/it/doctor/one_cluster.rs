@@ -94,6 +94,27 @@ fn nodes_that_are_restored_at_new_addresses_find_each_other_as_peers() {
 }
 
 #[test]
+fn restores_that_have_each_grown_find_each_other_as_peers() {
+    let original = stopped();
+    let mut cluster = Cluster::of(4);
+    for (restored, added) in [(0, 1), (2, 3)] {
+        let address = cluster.address(restored).to_owned();
+        let dir = cluster.dir(restored);
+        let member = ["--id", &name(restored), "--listen", &address, "--data-dir", path(&dir)];
+        run(&[&["restore", path(&original.dir(3))], &member[..]].concat());
+        cluster.serve(restored, &["--no-bootstrap"]);
+        cluster.serve(added, &["--wait"]);
+        Cluster::ok_at(&address, &["member", "add", cluster.address(added)]);
+    }
+    cluster.kill_at_once(&[0, 1, 2, 3]);
+    (0..4).for_each(|node| cluster.start(node));
+    // The added members do not know how large the original was.
+    for node in 0..4 {
+        cluster.server(node).wait_for_line("restored or recovered separately");
+    }
+}
+
+#[test]
 fn a_copy_at_a_spare_peer_address_does_not_stop_a_restored_cluster() {
     let mut cluster = stopped();
     let spare = free_address();
