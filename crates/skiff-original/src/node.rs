@@ -68,6 +68,8 @@ pub struct Node {
     lone_terms: LoneTerms,
     /// The latest term in which this node was elected without peers.
     elected_alone: Option<Term>,
+    /// When a node that has joined its peers late asks for their votes.
+    campaign_at: Option<Instant>,
     /// The peers that belong to a separate cluster.
     separate: BTreeSet<NodeId>,
     outputs: VecDeque<Output>,
@@ -135,6 +137,7 @@ impl Node {
             in_doubt: BTreeMap::new(),
             lone_terms,
             elected_alone: None,
+            campaign_at: None,
             separate: BTreeSet::new(),
             outputs: VecDeque::new(),
         })
@@ -160,6 +163,7 @@ impl Node {
                 Question::AppendEntries(request) => self.on_append_entries(peer, call, request),
             },
             Input::Answered { peer, call, answer } => {
+                let retry_at = self.after_heartbeat_interval();
                 let Some(calls) = self.outgoing.get_mut(peer) else { return };
                 let from = calls.id;
                 match answer {
@@ -169,8 +173,7 @@ impl Node {
                         }
                     }
                     None => {
-                        let delay = self.settings.heartbeat_interval.max(INTERVAL_MIN);
-                        if calls.on_failure(call, self.now.after(delay)) {
+                        if calls.on_failure(call, retry_at) {
                             self.step_core(CoreInput::Unreachable { node: from });
                         }
                     }
@@ -218,7 +221,8 @@ impl Node {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let outgoing = self.outgoing.iter().filter_map(OutgoingCalls::deadline).min();
-        [self.raft.deadline(), outgoing, self.incoming.deadline()].into_iter().flatten().min()
+        let timers = [self.raft.deadline(), outgoing, self.incoming.deadline(), self.campaign_at];
+        timers.into_iter().flatten().min()
     }
 
     /// Returns the Raft core, for inspection.
@@ -259,11 +263,18 @@ impl Node {
         let voters = self.outgoing.iter().map(|calls| calls.id).chain([self.raft.id()]);
         let membership = Membership::of(voters);
         self.step_core(CoreInput::SetMembership { membership: Box::new(membership) });
-        // The peers may be empty, and must not elect one of themselves first. A campaign asks only
-        // the peers that were joined before it began, so each further peer needs a new one.
-        if needs_votes || (has_old_log && self.raft.state() == StateName::Candidate) {
-            self.raft.campaign(self.now);
+        // The peers may be empty, and must not elect one of themselves first. But the campaign
+        // waits for further joins, or a minority could elect this node. A campaign that has begun
+        // would not ask the new peer.
+        let is_campaigning =
+            self.campaign_at.is_some() || self.raft.state() == StateName::Candidate;
+        if needs_votes || (has_old_log && is_campaigning) {
+            self.campaign_at = Some(self.after_heartbeat_interval());
         }
+    }
+
+    fn after_heartbeat_interval(&self) -> Instant {
+        self.now.after(self.settings.heartbeat_interval.max(INTERVAL_MIN))
     }
 
     /// Whether the log ends in a lone term of this node.
@@ -314,6 +325,9 @@ impl Node {
         if self.raft.is_leader() && self.heartbeat_at <= now {
             self.heartbeat_at = now.after(self.settings.heartbeat_interval);
             self.outputs.push_back(Output::Event(Event::Heartbeat));
+        }
+        if self.campaign_at.take_if(|at| *at <= now).is_some() {
+            self.raft.campaign(now);
         }
         self.step_core(CoreInput::Timeout);
     }

@@ -194,7 +194,11 @@ impl OutgoingCalls {
         let Some(sent) = self.calls.remove(&call).filter(|sent| !sent.timed_out) else {
             return false;
         };
-        self.retry = sent.vote_request().map(|request| Retry { request, at: retry_at });
+        // Calls may fail in any order.
+        let is_outdated = self.retry.as_ref().is_some_and(|retry| retry.request.term > sent.term);
+        if let Some(request) = sent.vote_request().filter(|_| !is_outdated) {
+            self.retry = Some(Retry { request, at: retry_at });
+        }
         true
     }
 

@@ -150,7 +150,7 @@ fn every_wait_between_failed_elections_is_within_the_configured_range() {
 }
 
 /// A node with one saved entry, which has elected itself and then joined `peers`. Also returns the
-/// time of the joins.
+/// time at which its campaign begins.
 fn joined_late(peers: &[&str]) -> (Node, Instant) {
     let settings = Settings {
         id: "me".to_owned(),
@@ -171,7 +171,12 @@ fn joined_late(peers: &[&str]) -> (Node, Instant) {
     assert!(node.raft().is_leader());
     for name in peers {
         node.step(now, Input::Joined { name: (*name).to_owned() });
+        // The peers that are joined so far may be a minority that lacks committed entries too.
+        assert!(vote_requests(&mut node, now).is_empty());
     }
+    let now = now.after(50 * MS);
+    assert_eq!(node.deadline(), Some(now));
+    node.step(now, Input::Timeout);
     (node, now)
 }
 
@@ -193,7 +198,7 @@ fn vote_requests(node: &mut Node, now: Instant) -> Vec<usize> {
 
 /// Empty peers would otherwise elect one of themselves, and lack the node's entries.
 #[test]
-fn node_that_joins_late_asks_every_peer_for_its_vote_at_once() {
+fn node_that_joins_late_asks_all_peers_for_their_votes_before_its_timeout() {
     let (mut node, now) = joined_late(&["b", "c", "d", "e"]);
     assert_eq!(vote_requests(&mut node, now), [0, 1, 2, 3]);
 }
