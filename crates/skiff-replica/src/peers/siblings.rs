@@ -50,7 +50,13 @@ pub(super) struct Siblings {
     former_size: usize,
     probes: Vec<Probe>,
     /// The sibling that was last found at each address of the peer list.
-    listed: BTreeMap<String, InstanceId>,
+    listed: BTreeMap<String, Sighting>,
+}
+
+#[derive(Debug)]
+struct Sighting {
+    instance: InstanceId,
+    expiry: Instant,
 }
 
 #[derive(Debug)]
@@ -134,8 +140,11 @@ impl Peers {
         local: &mut Local,
     ) {
         let Some(theirs) = sibling_at(address, hello, local) else { return };
-        self.siblings.listed.insert(address.to_owned(), theirs);
-        let has_grown = self.siblings.listed.values().filter(|one| **one == theirs).count() > 1;
+        let listed = &mut self.siblings.listed;
+        let expiry = local.now.after(local.timeouts.conflict);
+        listed.insert(address.to_owned(), Sighting { instance: theirs, expiry });
+        listed.retain(|_, sighting| local.now < sighting.expiry);
+        let has_grown = listed.values().filter(|sighting| sighting.instance == theirs).count() > 1;
         let size = members.nodes.len();
         let is_incomplete = size == 1 || size < self.siblings.former_size;
         // An import has no former size.

@@ -421,7 +421,10 @@ impl Replica {
                     member_at(members, &address).or_else(|| member_named(members, &peer.hello.name))
                 });
                 let is_listed = self.cx.links().listed().any(|dial| dial.link == Some(link));
-                if let Some(members) = members.filter(|_| is_listed && contested.is_none()) {
+                if let Some(members) = members
+                    && is_listed
+                    && member_at(members, &address).is_none()
+                {
                     let cx = &mut self.cx;
                     cx.peers.check_listed_peer(&address, &peer.hello, members, &mut cx.local);
                 }

@@ -10,7 +10,7 @@ use super::{
     run,
 };
 use crate::{
-    common::{Cluster, Server, eventually, free_address, name, path, wait_until_removed},
+    common::{Cluster, Server, command, eventually, free_address, name, path, wait_until_removed},
     http_server::ask,
 };
 
@@ -91,6 +91,23 @@ fn nodes_that_are_restored_at_new_addresses_find_each_other_as_peers() {
         cluster.start(node);
     }
     (0..2).for_each(|node| assert_unready(&cluster, node));
+}
+
+#[test]
+fn restores_with_one_name_find_each_other_as_peers() {
+    let original = stopped();
+    let mut cluster = Cluster::of(2);
+    let peers = cluster.nodes();
+    for node in 0..2 {
+        let address = cluster.address(node).to_owned();
+        let dir = cluster.dir(node);
+        let place = ["--id", "same", "--listen", &address, "--data-dir", path(&dir)];
+        run(&[&["restore", path(&original.dir(3))], &place[..]].concat());
+        cluster.start_as(node, command(&[&["serve", "--peers", &peers], &place[..]].concat()));
+    }
+    for node in 0..2 {
+        cluster.server(node).wait_for_line("restored or recovered separately");
+    }
 }
 
 #[test]
