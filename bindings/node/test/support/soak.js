@@ -2,7 +2,7 @@
 
 const assert = require('node:assert');
 const { setImmediate: nextTurn } = require('node:timers/promises');
-const { setFlagsFromString } = require('node:v8');
+const { getHeapStatistics, setFlagsFromString } = require('node:v8');
 const { runInNewContext } = require('node:vm');
 
 setFlagsFromString('--expose-gc');
@@ -15,7 +15,9 @@ const memory = async () => {
   collect();
   await nextTurn();
   collect();
-  return process.memoryUsage();
+  const { heapUsed, rss } = process.memoryUsage();
+  // V8 enlarges its empty young generation by up to 20 MB under load, whatever the logs hold.
+  return { heapUsed, outsideHeap: rss - getHeapStatistics().total_physical_size };
 };
 
 // A turn that grows with the log takes more milliseconds than this.
@@ -54,7 +56,8 @@ module.exports = async (leader, commands, bytes) => {
   const turn = longestTurn();
   assert(handles() <= before + 2, `${handles()} handles, ${before} before`);
   const now = await memory();
-  const [kept, grown] = [now.heapUsed - used.heapUsed, (now.rss - used.rss) / commands];
+  const kept = now.heapUsed - used.heapUsed;
+  const grown = (now.outsideHeap - used.outsideHeap) / commands;
   assert(kept < 1e6, `${kept} bytes in JavaScript`);
   assert(grown < bytes, `${grown.toFixed()} bytes for each entry`);
   assert(turn < TURN, `a turn of ${turn.toFixed()} ms`);
