@@ -145,11 +145,15 @@ declare namespace Node {
      */
     requiredVersion?: ((command: NoInferred<Command>) => number | undefined) | null | undefined;
     /**
-     * Stops the node if `apply` has thrown for other commands than on a majority. By default, the
-     * members only report that, in the event `diverged`. Needs `listen` or `dataDir`.
+     * Whether the members compare their states without a call of `compare`. A member that differs
+     * from a majority stops. Needs `listen` or `dataDir`. Default: `true`.
      */
-    stopOnDivergence?: boolean | null | undefined;
-    /** Returns a checksum or other value that represents the state. Default: the result of `snapshot`, unless `restoreParts` is set. */
+    compareStates?: boolean | null | undefined;
+    /**
+     * Returns a checksum or other value that represents the state, or a function that computes that
+     * value from a view while commands continue. Default: the result of `snapshot`, unless
+     * `snapshotParts` is set.
+     */
     digest?: (() => unknown) | null | undefined;
     /**
      * Returns the whole state. The snapshot fails if `encoding` would drop content, or if its text

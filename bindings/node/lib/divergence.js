@@ -10,7 +10,9 @@ const divergenceError = (comparison) => {
   const names = different.join(', ');
   if (subject !== 'rejections') {
     const since = agreed ? `, after agreeing at index ${agreed}` : '';
-    const remedy = 'make apply deterministic, throw ApplyFailure for local failures, and raise options.version when apply or digest changes';
+    const remedy =
+      'the usual causes are an apply that depends on the clock, the time zone or random numbers, or that hides a local failure; ' +
+      'a program that was changed without raising options.version; and data of one node in the snapshot, which options.digest must omit';
     return failure(`the state of ${names} diverged by index ${index}${since}: ${remedy}`, 'EDIVERGED', { comparison });
   }
   const first = (agreed ?? 0) + 1;
@@ -18,7 +20,7 @@ const divergenceError = (comparison) => {
   const others = equal.length > 0 ? equal.join(', ') : 'each other';
   const message =
     `${names} diverged from ${others} ${place}, where apply threw on only some members: ` +
-    'restart the members that have the wrong state with the right program, and if the report stays, remove them and let them rejoin. ' +
+    'correct the program, and let the members that have the wrong state rejoin. ' +
     'Declare new commands with options.version and options.requiredVersion, and throw ApplyFailure for local failures';
   return failure(message, 'EDIVERGED', { comparison });
 };
@@ -29,9 +31,8 @@ const divergenceError = (comparison) => {
  */
 const reportDivergence = (node, comparison) => {
   const error = divergenceError(comparison);
-  // Rejections are compared unasked, and a program that exits on any `error` would lose all members.
-  if (comparison.subject !== 'rejections') node.report(error);
-  else if (node.listenerCount('diverged') === 0) node.warn(error.message, error.code);
+  // Members are compared unasked, and a program that exits on any `error` would lose all of them.
+  if (node.listenerCount('diverged') === 0) node.warn(error.message, error.code);
   node.tell('diverged', error);
 };
 

@@ -21,7 +21,7 @@ const LOCK_KEY = '$skiff.lock';
 const LOCK_MARKER = `{"${LOCK_KEY}":-0`;
 const [VERSION_TAG, FORMAT_VERSION] = v8.serialize(null);
 const MAX_PATH_SHOWN = 16;
-const USE_PARTS = 'Use options.snapshotParts and options.restoreParts; once every member does, add options.digest for comparisons';
+const USE_PARTS = 'Use options.snapshotParts and options.restoreParts, and options.digest for comparisons';
 
 /**
  * @param {{ encoding?: unknown }} options

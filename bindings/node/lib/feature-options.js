@@ -18,7 +18,7 @@ const { VERSION_RANGE, isVersion } = require('./versions');
  * @property {'listed' | 'open' | 'invitation'} [admission]
  * @property {number} [version]
  * @property {(command: any) => unknown} [requiredVersion]
- * @property {boolean} [stopOnDivergence]
+ * @property {boolean} [compareStates]
  * @property {() => unknown} [lastAppliedCommitIndex]
  * @property {() => any} [timer]
  * @property {(query: any) => unknown} [query]
@@ -64,7 +64,7 @@ const KINDS = {
   admission: ["'listed', 'open' or 'invitation'", (value) => ['listed', 'open', 'invitation'].includes(value)],
   version: [VERSION_RANGE, isVersion],
   requiredVersion: FUNCTION,
-  stopOnDivergence: BOOLEAN,
+  compareStates: BOOLEAN,
   lastAppliedCommitIndex: FUNCTION,
   timer: FUNCTION,
   query: FUNCTION,
@@ -224,7 +224,8 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   isDurable: Boolean(features.lastAppliedCommitIndex),
   version: features.version ?? 0,
   hasRequiredVersion: Boolean(features.requiredVersion),
-  stopOnDivergence: Boolean(features.stopOnDivergence),
+  compares: features.compareStates !== false && Boolean(features.digest || features.snapshotParts || snapshot || (features.locks && !apply)),
+  hasSnapshot: Boolean(snapshot),
   keeps: Boolean(snapshot || features.snapshotParts || (features.locks && !apply)),
   writesParts: Boolean(features.snapshotParts),
   forwardCommands: Boolean(forwardCommands || features.locks),

@@ -3,8 +3,8 @@
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 
 const { isApplyFailure } = require('./apply-failure');
-const digest = require('./digest');
-const { decode, encode, encodingOf, hasLockMarker } = require('./encoding');
+const { StateCapture, digestRefusal } = require('./digest');
+const { decode, encodingOf, hasLockMarker } = require('./encoding');
 const { failure } = require('./failure');
 const { LockQueries } = require('./lock-queries');
 const { encodeAnswer, encodeRefusal, encodeRejection, encodeResult } = require('./results');
@@ -52,6 +52,7 @@ class NativeMachine {
   #options;
   #host;
   #snapshots;
+  #capture;
   #storedIndex;
   #closed = false;
   #hasWarnedOfSender = false;
@@ -70,6 +71,7 @@ class NativeMachine {
     this.#options = options;
     this.#host = host;
     this.#snapshots = new Snapshots(options, host.warn);
+    this.#capture = new StateCapture(options);
     this.#storedIndex = new StoredIndex(options, host);
     this.lockQueries = new LockQueries(host.machine.locks);
     this.lock = StateLock.of(options.commandTimeout, host.warn);
@@ -233,29 +235,20 @@ class NativeMachine {
 
   /** @returns {Error | undefined} Why this node's options rule out comparisons, if they do. */
   digestRefusal() {
-    const options = this.#options;
-    if (typeof options.digest === 'function' || typeof options.restoreParts !== 'function') return undefined;
-    // Parts are not hashed, because equal states can be split differently. Nor is `snapshot()`: once
-    // this node can read parts, another member may have switched to parts and `digest()`. A hash does
-    // not show which function it covers, so a healthy minority would stop as diverged.
-    const problem = 'options.digest is not set, and a node with options.restoreParts needs it for comparisons';
-    return failure(`${problem}: add options.digest once every member has options.restoreParts`, 'EDIGEST');
+    return digestRefusal(this.#options);
   }
 
-  async digest() {
-    const refusal = this.digestRefusal();
-    if (refusal) throw refusal;
-    const options = this.#options;
-    const subject = typeof options.digest === 'function' ? 'digest' : 'snapshot';
-    const value = options[subject] ? await options[subject]() : null;
-    if (value === undefined) {
-      throw failure(`options.${subject} returned undefined: return a value that represents the state`, 'EDIGEST');
-    }
-    // Hashing the decoded form makes a restored state equal to a replayed one.
-    const text = encode(subject, value, subject === 'digest' ? 'v8' : encodingOf(options), (change) => change !== 'lost');
-    const state = decode(JSON.parse(text));
-    const locks = this.#host.machine.locks?.save() ?? [];
-    return String(digest(locks.length > 0 ? [state, locks] : state));
+  /**
+   * @param {{ maxPause: number | null }} job
+   * @param {(text: Promise<string>) => void} answerLater
+   * @returns {Promise<string>} `null` if the answer is deferred.
+   */
+  async digest({ maxPause }, answerLater) {
+    if (this.#closed) throw failure('the node was stopped', 'ESTOPPED');
+    const state = await this.#capture.capture(this.#host.machine.locks?.save() ?? [], maxPause);
+    if (typeof state === 'string') return state;
+    answerLater(state());
+    return 'null';
   }
 
   /** Ends all use of the state, which its owner may now release. */
@@ -342,6 +335,13 @@ class NativeMachine {
    */
   #threw(error, batch, at, delay) {
     const index = batch.indices[at];
+    const { abandoned } = this.#capture;
+    if (abandoned) {
+      // The cause may be local, such as a transaction that `digest` still holds. As a rejection,
+      // that would make this node diverge.
+      batch.commands = batch.reparse().commands;
+      return abandoned.then(() => this.#retry(batch, at, delay));
+    }
     if (!isApplyFailure(error)) {
       // Any other value reaches the caller as an Error that describes it.
       if (error instanceof Error) this.#host.keep(index, { error });

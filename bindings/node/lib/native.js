@@ -256,8 +256,17 @@ class Native {
     this.answer(this.machine.endRestore(job));
   }
 
-  digest() {
-    this.answer(this.machine.digest());
+  digest(job) {
+    // Nobody has requested a comparison with a limited pause, so its failure is no `error` event.
+    const settled = (text) => (job.maxPause === null ? text : text.catch((error) => this.digestFailed(error)));
+    this.answer(settled(this.machine.digest(job, (text) => this.answer(settled(text), job.ticket))));
+  }
+
+  digestFailed(error) {
+    const reason = String(error?.message ?? error);
+    if (!this.node.halted && reason !== this.digestFailure) this.node.warn(`the members cannot compare this node's state: ${reason}`, 'EDIGEST');
+    this.digestFailure = reason;
+    return `failed: ${reason}`;
   }
 
   query(job) {

@@ -20,19 +20,22 @@ const hasCondition = async (node) => (await node.status()).conditions.some(({ co
 test('without a listener a difference is a process warning, which a replay with the right program ends', async (t) => {
   const warnings = warningsOf(t, 'EDIVERGED');
   const cluster = await deployment(t, picky);
+  // Without the third member, no majority stops `c`.
+  await cluster.lead('a');
+  await cluster.nodes.b.stop();
   for (const id of IDS) cluster.nodes[id].removeAllListeners('diverged');
   await send(cluster.client(), 'c');
-  for (const id of IDS) await eventually(() => warnings().some((text) => text.startsWith(`node ${id}: c diverged from a, b`)));
-  assert.strictEqual(await cluster.stateOf('c'), 0);
+  for (const id of ['a', 'c']) await eventually(() => warnings().some((text) => text.startsWith(`node ${id}: a, c diverged from each other`)));
+  await assert.rejects(cluster.nodes.c.read(), { code: 'EDIVERGED' });
   await cluster.restart('c', () => picky('none'));
-  for (const id of IDS) await eventually(async () => !(await hasCondition(cluster.nodes[id])));
+  for (const id of ['a', 'c']) await eventually(async () => !(await hasCondition(cluster.nodes[id])));
   assert.deepStrictEqual([await cluster.stateOf('c'), cluster.errors], [1, []]);
 });
 
-test('stopOnDivergence stops the minority, also for a rejected promise', async (t) => {
+test('the minority stops, also for a rejected promise', async (t) => {
   const cluster = await deployment(t, (id) => {
     const options = picky(id);
-    return { ...options, apply: async (command) => options.apply(command), stopOnDivergence: true };
+    return { ...options, apply: async (command) => options.apply(command) };
   });
   await send(cluster.client(), 'c');
   await eventually(() => cluster.errors.length > 0);
@@ -108,17 +111,10 @@ test('a digest may change while all members are stopped, and is then compared un
   assert.deepStrictEqual([cluster.errors, cluster.reports], [[], []]);
 });
 
-test('no automatic comparison starts while a member lacks digest', async (t) => {
-  const hashing = (id) => ({ ...picky(id), digest: () => 'checksum', priority: 1 });
-  const rolling = await deployment(t, (id) => (id === 'a' ? hashing(id) : picky(id)));
-  const switching = await deployment(t, (id) => ({ ...(id === 'a' ? hashing(id) : picky(id)), restoreParts() {} }));
-  for (const cluster of [rolling, switching]) {
-    await cluster.lead('a');
-    await cluster.client().command('none');
-  }
-  // This cluster starts last, so the others' comparisons would precede its own.
-  const control = await deployment(t, hashing);
-  await control.client().command('none');
-  await eventually(async () => (await control.nodes.a.status()).equal);
-  for (const { errors } of [rolling, switching]) assert.deepStrictEqual(errors.map(({ code }) => code), []);
+test('a member that hashes digest is not compared with those that hash snapshot', async (t) => {
+  const cluster = await deployment(t, (id) => ({ ...picky(id), digest: id === 'a' ? () => 'checksum' : null }));
+  const { index } = await cluster.client().commandIndexed('none');
+  await eventually(async () => (await cluster.nodes.b.status()).equal > index);
+  await cluster.stateOf('a');
+  assert.deepStrictEqual([cluster.errors, cluster.reports], [[], []]);
 });

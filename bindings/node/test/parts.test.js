@@ -301,10 +301,10 @@ test('no comparison stops a voter when a digest is added together with snapshotP
 test('compare on a leader with parts and no digest fails with EDIGEST', async (t) => {
   const node = await single(t, list().options);
   node.on('error', () => {});
-  await assert.rejects(node.compare(), { code: 'EDIGEST', message: /^options\.digest is not set, .*: add options\.digest once every member has options\.restoreParts$/ });
+  await assert.rejects(node.compare(), { code: 'EDIGEST', message: /^a node with options\.snapshotParts is compared only by options\.digest/ });
   const client = new Node.Client({ peers: [node.address], commandTimeout: 60_000 });
   t.after(() => client.close());
-  await assert.rejects(client.compare(), { code: 'EUNSUPPORTED', message: /^comparing without a digest \(options\.digest is not set/ });
+  await assert.rejects(client.compare(), { code: 'EUNSUPPORTED', message: /^comparing without a digest \(a node with options\.snapshotParts/ });
 });
 
 test('a restoreParts that throws or leaves parts unread stops the node', async (t) => {

@@ -42,7 +42,7 @@ const main = async (): Promise<void> => {
   // @ts-expect-error: an unknown encoding
   Node({ encoding: 'xml' });
   const requiredVersion = ({ amount }: Deposit): number => (amount < 0 ? 2 : 0);
-  Node({ ...options, version: 2, requiredVersion, stopOnDivergence: true, restore: (state, version) => version < 2 && state });
+  Node({ ...options, version: 2, requiredVersion, compareStates: false, restore: (state, version) => version < 2 && state });
   new Node.Client({ peers: ['b'], requiredVersion });
   console.log((await durable.status()).members[0].version + 1, (await durable.compare()).subject === 'rejections');
   // @ts-expect-error: a version is a number

@@ -3,6 +3,7 @@
 
 mod answer;
 mod client;
+mod digest;
 mod durable;
 mod events;
 mod handles;
@@ -132,8 +133,10 @@ pub struct NativeOptions {
     pub version: u32,
     /// Whether `options.requiredVersion` is set.
     pub has_required_version: bool,
-    /// Whether the node stops if it has rejected other commands than a majority.
-    pub stop_on_divergence: bool,
+    /// Whether the members compare their states without a request.
+    pub compares: bool,
+    /// Whether `options.snapshot` is set.
+    pub has_snapshot: bool,
     /// Whether the state machine can take and restore snapshots.
     pub keeps: bool,
     /// Whether `options.snapshotParts` is set.
@@ -342,7 +345,6 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     };
     let mut builder = builder
         .machine_version(version, V8_FLAG)
-        .stop_on_divergence(options.stop_on_divergence)
         // The runtime already belongs to Skiff, and the state machine has its own thread.
         .isolated(false)
         .id_generator(move || fresh_id.clone())
@@ -353,8 +355,7 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
         .min_election_timeout(span(options.min_election_timeout))
         .max_election_timeout(span(options.max_election_timeout))
         .command_timeout(span(options.command_timeout));
-    if !options.digests {
-        // Snapshots of equal states may differ, so they are compared only on request.
+    if !options.compares {
         builder = builder.compare_after(None);
     }
     if !keeps {

@@ -22,7 +22,7 @@ use humantime::format_rfc3339_seconds;
 use serde::{Deserialize, Serialize};
 use skiff_replica::{
     Comparison, MigrationOutcome, RefusalCause, RescueStatus, ShortTimeouts, TimeoutEvidence,
-    transport::CertificateStatus,
+    USUAL_CAUSES, transport::CertificateStatus,
 };
 
 use crate::{
@@ -286,13 +286,17 @@ pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
     Condition::new("timeouts-too-short", Impact::Warning, problem, remedy)
 }
 
-pub(crate) const fn divergence_remedy(found: &Comparison) -> &'static str {
+pub(crate) fn divergence_remedy(found: &Comparison) -> String {
     if found.equal.is_empty() {
-        "stop writing, start any stopped members, and find the cause, such as a program that \
-         differs between the members"
+        format!(
+            "members that differ from the leader refuse reads. Stop writing, start any stopped \
+             members, and find the cause; {USUAL_CAUSES}"
+        )
     } else {
-        "find the cause, such as a program that differs between the members. Keep the diverged \
-         data, which may have acknowledged writes, and then rejoin or replace those members"
+        format!(
+            "find the cause; {USUAL_CAUSES}. Keep the diverged data, which may have acknowledged \
+             writes, and then rejoin or replace those members"
+        )
     }
 }
 

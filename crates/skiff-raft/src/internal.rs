@@ -1,8 +1,10 @@
 //! What Skiff's other crates share with this one. It has no stable API.
 
 pub use skiff_replica::{
-    Environment, HoldChange, Lineage, RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry,
-    Sessions, StartError as ReplicaStartError, Step, check_machine, fencing::has_jumped,
+    Collection, DigestBuilder, DigestSource, Environment, FieldPath, HoldChange, Lineage,
+    RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry, Sessions,
+    StartError as ReplicaStartError, StateDigest, Step, ValueHash, check_machine,
+    fencing::has_jumped,
 };
 pub use skiff_wal::{
     backup::{BackupEncoder, BackupReader},

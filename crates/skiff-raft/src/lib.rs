@@ -131,6 +131,8 @@ pub use node::{
     Builder, EndSignal, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch,
 };
 pub use options::{IdGenerator, Options, OptionsError};
+#[doc(hidden)]
+pub use skiff_replica::DigestJob;
 pub use skiff_replica::core::TransferFailure;
 pub use skiff_replica::storage::OnLostData;
 pub use skiff_replica::{

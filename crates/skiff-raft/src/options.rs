@@ -118,9 +118,6 @@ pub struct Options {
     pub log_keep_bytes: usize,
     /// Entries between state comparisons; `None` compares only on request. Default: 1,048,576.
     pub compare_after_entries: Option<u64>,
-    /// See [`Builder::stop_on_divergence`](crate::Builder::stop_on_divergence). Default: `None`,
-    /// which stops unless `compare_after_entries` is `None`.
-    pub stop_on_divergence: Option<bool>,
     /// Entries between checkpoints of a durable state machine. Default: 65,536.
     pub checkpoint_after_entries: u64,
     /// Bytes of entries between checkpoints. Default: 16 MiB.
@@ -205,7 +202,6 @@ impl Default for Options {
             log_keep_entries: 100_000,
             log_keep_bytes: 16 << 20,
             compare_after_entries: Some(1 << 20),
-            stop_on_divergence: None,
             checkpoint_after_entries: 65_536,
             checkpoint_after_bytes: 16 << 20,
             checkpoint_when_idle: Duration::from_secs(1),

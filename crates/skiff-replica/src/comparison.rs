@@ -5,6 +5,11 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skiff_core::Index;
 
+/// A clause for the messages about divergence.
+pub const USUAL_CAUSES: &str = "the usual causes are an `apply` that depends on the clock, the \
+    time zone, random numbers or the order of a hash map; a program that was changed without a \
+    higher version; and data of one node in the state, which needs a `digest` that omits it";
+
 /// The members' names, grouped by how their state machines compared at one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -15,7 +20,8 @@ pub struct Comparison {
     pub index: Index,
     /// The members that match a majority of the voters; empty if no majority agrees.
     pub equal: Vec<String>,
-    /// The members that diverged. By default, they stop if a majority agrees.
+    /// The members that diverged. They stop if a majority agrees. Otherwise, those that differ from
+    /// the leader refuse reads.
     pub different: Vec<String>,
     /// The members that reported no comparable digest: they are unreachable or behind, skipped the
     /// entry by installing a snapshot, or run another state machine version.

@@ -154,7 +154,7 @@ pub enum Input {
         /// The index given in the job.
         index: Index,
         /// The state's hash; `None` if the state machine provides none.
-        result: Result<Option<u64>, String>,
+        result: Result<Option<crate::StateDigest>, String>,
     },
     /// Completes a [`Job::Checkpoint`].
     Checkpointed {

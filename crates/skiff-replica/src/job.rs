@@ -145,6 +145,8 @@ pub enum Job {
     Digest {
         /// The last applied entry.
         index: Index,
+        /// Whether a caller waits for the comparison. Otherwise it must not make commands fail.
+        is_requested: bool,
     },
     /// [Block](crate::Applier::close) all further reads, because the state is known to be wrong.
     CloseMachine {

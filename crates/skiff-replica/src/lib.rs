@@ -43,7 +43,7 @@ mod view;
 pub use apply::OtherHolds;
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
-pub use comparison::{Comparison, ComparisonSubject};
+pub use comparison::{Comparison, ComparisonSubject, USUAL_CAUSES};
 pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
     ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
@@ -64,6 +64,10 @@ pub use machine::{
     DeferredDigest, Emitted, Emitter, Encoded, ErasedApplier, Incoming, MachineResults,
     MigrationOutcome, Opened, Queries, Raw, ResultsKey, SnapshotWriter, Snapshots, StartedQuery,
     StateMachine, Stateless, Step, encode_command, read_piece, restore_snapshot, write_snapshot,
+};
+pub use machine::{
+    Collection, DigestBuilder, DigestJob, DigestSource, FieldPath, StartedDigest, StateDigest,
+    ValueHash,
 };
 pub use notice::Notice;
 pub use policy::Admission;

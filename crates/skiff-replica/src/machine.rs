@@ -6,6 +6,7 @@ mod checkpoint;
 mod chunks;
 mod codec;
 mod command;
+pub(crate) mod digest;
 mod emit;
 mod encoded;
 mod erased;
@@ -14,21 +15,23 @@ mod replay;
 mod results;
 mod snapshots;
 mod stateless;
+mod view;
 
-pub use applier::{Applier, ApplyError, StartedQuery};
+pub use applier::{Applier, ApplyError, StartedDigest, StartedQuery};
 pub use batch::{Answer, Batch, Step};
 pub(crate) use batch::{IsOverdue, Progress, Remaining};
 pub(crate) use checkpoint::Stored;
 pub use checkpoint::{Checkpoint, Opened};
 pub use chunks::{Incoming, read_piece, restore_snapshot, write_snapshot};
 pub use command::encode_command;
+pub use digest::{Collection, DigestBuilder, DigestSource, FieldPath, StateDigest, ValueHash};
 pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
 pub use results::{MachineResults, MigrationOutcome, ResultsKey};
 use skiff_core::{Index, LogTime, Position, Term};
 use skiff_storage::InstanceId;
-pub use snapshots::{CommitReader, DeferredDigest, SnapshotWriter, Snapshots};
+pub use snapshots::{CommitReader, DeferredDigest, DigestJob, SnapshotWriter, Snapshots};
 pub use stateless::Stateless;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).
@@ -154,7 +157,13 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
-    /// A hash of the state, equal on all nodes that applied the same commands. `None` opts out.
+    /// A hash of the state, equal on all nodes that applied the same commands. A node whose hash
+    /// differs from the majority's stops.
+    ///
+    /// With `None`, Skiff hashes the snapshot of a serde state, regardless of the order of maps and
+    /// sequences. Implement this to leave out fields that differ between nodes, to compare the
+    /// order of a sequence, or to keep a running hash of a large state. A type that implements
+    /// [`Snapshots`] itself is compared only if it has a digest.
     fn digest(&self) -> Option<u64> {
         None
     }

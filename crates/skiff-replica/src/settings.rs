@@ -134,8 +134,6 @@ pub struct Settings {
     pub writes_environment: bool,
     /// Whether the state machine has [`StateMachine::IS_REJECTION`].
     pub compares_rejections: bool,
-    /// The node stops if its [rejections](StateMachine::IS_REJECTION) differ from a majority's.
-    pub stop_on_divergence: bool,
     /// The nanoseconds for which new nodes must agree before they create a cluster, and after which a
     /// member without a leader first campaigns, if that is less than the election timeout.
     pub startup_delay: Option<u64>,
@@ -257,7 +255,6 @@ impl Settings {
             version_flags: 0,
             writes_environment: M::READS_ENVIRONMENT,
             compares_rejections: M::IS_REJECTION.is_some(),
-            stop_on_divergence: false,
             startup_delay: None,
             imported_state: None,
         }

@@ -223,6 +223,9 @@ pub struct Profile {
     /// The sender has turned automatic comparisons of digests off. Internal.
     #[doc(hidden)]
     pub compares_on_request: bool,
+    /// The last digest entry that the sender has appended on request, or zero. Internal.
+    #[doc(hidden)]
+    pub requested_digest: Index,
     /// The sender's store refuses writes for another reason than a lack of space. Internal.
     #[doc(hidden)]
     pub store_blocked: bool,
@@ -463,6 +466,8 @@ pub struct Hello {
     pub machine_version: u32,
     /// The latest digest of the sender's state machine, used to detect divergence.
     pub digest: Option<Digest>,
+    /// Takes the place of `digest` if Skiff has computed the digest from the state's value.
+    pub digest_parts: Option<DigestParts>,
     /// The ID that the sender had before it lost its data; zero if unknown or if it had none.
     pub former: NodeId,
     /// Connected members whose address may differ from the one in the log.
@@ -485,6 +490,15 @@ pub struct Digest {
     pub index: Index,
     /// The hash.
     pub value: u64,
+}
+
+/// The hashes of the parts of a state at a log index. Members compare the parts that all have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DigestParts {
+    /// The index of the last entry applied.
+    pub index: Index,
+    /// The hash of each part, by the part's ID.
+    pub parts: std::collections::BTreeMap<u64, u64>,
 }
 
 /// A peer in a fresh node's bootstrap list.

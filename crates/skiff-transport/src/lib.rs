@@ -17,9 +17,9 @@ pub use call::{Call, CallConnection, CallReply, Calls, Reply};
 #[doc(hidden)]
 pub use cause::Cause;
 pub use envelope::{
-    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, Fetch, Fetched, Fitness,
-    Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome,
-    Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, DigestParts, Envelope, Fetch,
+    Fetched, Fitness, Found, Genesis, Got, Hello, Joins, Listed, MemberChange, Moved, Newcomer,
+    Offer, Outcome, Profile, Progress, Refusal, Request, SessionAsk, SnapshotPiece, Standing,
 };
 #[doc(hidden)]
 pub use envelope::{FeedChunk, FeedFetch, FeedProfile, HashRange, HostInfo, Results};

@@ -94,8 +94,13 @@ pub(crate) enum Job {
     },
     /// Hand back the state of the machine.
     Snapshot,
-    /// Return a hash of the state, as a JSON number.
-    Digest,
+    /// Return the state for a comparison, or `null` and later the state under this ticket.
+    Digest {
+        ticket: u32,
+        /// The milliseconds for which commands may wait for a promise, if they are limited.
+        #[serde(rename = "maxPause")]
+        max_pause: Option<u128>,
+    },
     /// Take this state, which includes the entries up to `index`.
     Restore {
         state: Box<RawValue>,

@@ -13,13 +13,14 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use skiff::{
-    At, Batch, Checkpoint, DeferredAnswer, Encoded, Index, LogTime, MachineError, Malformed,
-    Opened, Queries, SnapshotWriter, Snapshots, StateMachine,
+    At, Batch, Checkpoint, DeferredAnswer, DigestJob, Encoded, Index, LogTime, MachineError,
+    Malformed, Opened, Queries, SnapshotWriter, Snapshots, StateMachine, internal::DigestSource,
 };
 
 use super::{
     NativeOptions,
-    answer::read,
+    answer::{checked, read},
+    digest::digest,
     durable::{CheckpointFile, Saved},
     job::Job,
     link::Link,
@@ -87,8 +88,8 @@ pub(crate) struct Machine<P: Profile> {
     /// Present for a durable program.
     checkpoints: Option<CheckpointFile>,
     opened: Opened,
-    /// Whether JavaScript can hash the state.
-    digests: bool,
+    /// What JavaScript gives for a comparison, if anything.
+    digest_source: Option<DigestSource>,
     /// Whether any command was applied.
     has_applied: bool,
     /// Whether JavaScript can have a timer.
@@ -120,7 +121,7 @@ impl<P: Profile> Machine<P> {
                 .map(CheckpointFile::in_directory),
             opened: Opened::Empty,
             data_dir,
-            digests: options.digests || options.keeps,
+            digest_source: digest_source(options),
             has_applied: false,
             has_timer: options.has_timer,
             is_timer_stale: true,
@@ -305,18 +306,6 @@ impl<P: Profile> StateMachine for Machine<P> {
         Command::of(&command.0).required().to_machine()
     }
 
-    fn digest(&self) -> Option<u64> {
-        self.digests.then(|| {
-            let digest = self.link.ask(Job::Digest).and_then(|text| read(&text));
-            // `None` would disable comparisons until a restart; unwinding fails only this one.
-            digest.unwrap_or_else(|error| {
-                // The library appends "is not supported", and calls any other payload a panic.
-                let what = format!("comparing without a digest ({})", error.reason);
-                resume_unwind(Box::new(MachineError::new(what)))
-            })
-        })
-    }
-
     fn timer(&self) -> Option<(LogTime, Json)> {
         self.timer.clone()
     }
@@ -343,6 +332,18 @@ impl<P: Profile> Queries for Machine<P> {
         self.link.answer(Some(ticket), String::new());
         *self.answer.lock().unwrap_or_else(PoisonError::into_inner) = answer_of(text);
         None
+    }
+}
+
+const fn digest_source(options: &NativeOptions) -> Option<DigestSource> {
+    if options.digests {
+        Some(DigestSource::JsDigest)
+    } else if !options.keeps {
+        None
+    } else if options.has_snapshot {
+        Some(DigestSource::JsSnapshot)
+    } else {
+        Some(DigestSource::JsLocks)
     }
 }
 
@@ -378,6 +379,30 @@ impl<P: Profile> Snapshots for Machine<P> {
         let text = if self.keeps { self.link.ask(Job::Snapshot)? } else { String::new() };
         let _state: Option<&RawValue> = if text.is_empty() { None } else { Some(read(&text)?) };
         Ok(Box::new(move |to: &mut dyn Write| to.write_all(text.as_bytes())))
+    }
+
+    fn digest_of_value(
+        &self,
+        max_pause: Option<Duration>,
+    ) -> Result<Option<DigestJob>, MachineError> {
+        let Some(source) = self.digest_source else { return Ok(None) };
+        let ticket = self.link.next_ticket();
+        let deferred = self.link.expect(Some(ticket));
+        // Rounded up, and longer by a timer's inaccuracy, so that the node counts a long pause.
+        let max_pause = max_pause.map(|pause| pause.as_millis() + 2);
+        let text = self.link.ask(Job::Digest { ticket, max_pause })?;
+        let is_deferred = text == "null";
+        if !is_deferred {
+            self.link.answer(Some(ticket), text);
+        }
+        Ok(Some(Box::new(move || {
+            let text = deferred.wait()?;
+            // The library appends "is not supported".
+            checked(&text).map_err(|error| {
+                MachineError::new(format!("comparing without a digest ({})", error.reason))
+            })?;
+            digest(&text, source)
+        })))
     }
 
     fn snapshot_version(&self) -> u32 {

@@ -42,6 +42,8 @@ use crate::{error::StartError, random::random_u64, threads::lock};
 
 /// The delay before a retry.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The code of a read on a member whose state differs from that of the leader.
+const DIVERGED: &str = "EDIVERGED";
 /// The longest that the first call waits for nodes that have neither answered nor refused.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A failed connection attempt sends no signal, so the survey polls.
@@ -280,6 +282,11 @@ impl Cluster {
             // The node has no useful hint, or is shutting down. The pause keeps the client from
             // spinning through the addresses during an election.
             Refused::NotLeader { .. } | Refused::Stopped { outcome: Outcome::NotApplied, .. } => {
+                self.rotate(address);
+                tokio::time::sleep_until(pause).await;
+            }
+            // The node differs from the leader, which still serves reads.
+            Refused::Other(refusal) if refusal.code == DIVERGED && self.candidates().len() > 1 => {
                 self.rotate(address);
                 tokio::time::sleep_until(pause).await;
             }

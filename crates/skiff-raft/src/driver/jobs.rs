@@ -159,7 +159,9 @@ impl Driver {
                 self.submit(Work::Checkpoint { mark, is_final, ignores_holds });
             }
             // Hashes the state, so that the nodes can detect divergence.
-            Job::Digest { index } => self.submit(Work::Digest { index }),
+            Job::Digest { index, is_requested } => {
+                self.submit(Work::Digest { index, is_requested })
+            }
             // The state is known to be wrong, so all further reads must fail.
             Job::CloseMachine { index, reason } => {
                 self.machine.close_diverged(index, reason, self.now);

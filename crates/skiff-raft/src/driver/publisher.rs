@@ -26,13 +26,14 @@ pub(crate) struct ReadPermits {
     lease_index: AtomicU64,
     /// See [`Replica::current_at`]; zero for never.
     current_at: AtomicU64,
-    has_rival: AtomicBool,
+    refuses_reads: AtomicBool,
 }
 
 impl ReadPermits {
-    /// See [`Replica::has_rival`]. No read may then skip the driver.
-    pub(crate) fn has_rival(&self) -> bool {
-        self.has_rival.load(SeqCst)
+    /// Whether the node [has a rival](Replica::has_rival), or
+    /// [differs from the leader](Replica::differs_from_leader). No read may then skip the driver.
+    pub(crate) fn refuses_reads(&self) -> bool {
+        self.refuses_reads.load(SeqCst)
     }
 
     /// The index to apply before a lease read, if this node holds a lease now.
@@ -54,7 +55,7 @@ impl ReadPermits {
 struct Facts {
     lease: Option<Lease>,
     current_at: Option<Instant>,
-    has_rival: bool,
+    refuses_reads: bool,
     /// The term, once this leader's state machine has caught up. A rival instance has a leader too,
     /// so no leader task runs beside one.
     leads: Option<Term>,
@@ -74,9 +75,9 @@ pub(crate) struct Publisher {
 impl Publisher {
     pub(crate) fn new(clock: Clock, applied: Arc<AppliedLog>) -> Self {
         let [lease_until, lease_index, current_at] = Default::default();
-        let has_rival = AtomicBool::new(false);
+        let refuses_reads = AtomicBool::new(false);
         let permits =
-            Arc::new(ReadPermits { clock, lease_until, lease_index, current_at, has_rival });
+            Arc::new(ReadPermits { clock, lease_until, lease_index, current_at, refuses_reads });
         Self { published: Facts::default(), permits, leadership: watch::Sender::new(None), applied }
     }
 
@@ -105,7 +106,7 @@ impl Publisher {
         let facts = Facts {
             lease: raft.and_then(|raft| raft.lease()),
             current_at: replica.current_at(),
-            has_rival,
+            refuses_reads: has_rival || replica.differs_from_leader().is_some(),
             leads: raft.filter(|raft| raft.is_caught_up_leader() && !has_rival).map(Raft::term),
             first: raft.map_or(self.published.first, |raft| raft.base().index.next()),
             expected_from: replica.feed_expected_from(),
@@ -136,7 +137,7 @@ impl Publisher {
         }
         self.permits.lease_until.store(facts.lease.map_or(0, |lease| lease.until.0), SeqCst);
         self.permits.current_at.store(facts.current_at.unwrap_or_default().0, SeqCst);
-        self.permits.has_rival.store(facts.has_rival, SeqCst);
+        self.permits.refuses_reads.store(facts.refuses_reads, SeqCst);
         if facts.leads != self.published.leads {
             self.leadership.send_replace(facts.leads);
         }

@@ -164,7 +164,7 @@ impl RunningNode {
         // The index to wait for, or `None` to ask the replica.
         let index = match consistency {
             // Neither of these nodes may serve its data, so the replica refuses the read.
-            _ if self.permits.has_rival() => None,
+            _ if self.permits.refuses_reads() => None,
             Consistency::Local | Consistency::AtLeast(_) if self.is_superseded() => None,
             Consistency::Local => return Ok(self.replayed(until).await?),
             Consistency::AtLeast(index) => Some(self.replayed(until).await.map(|()| index)?),

@@ -42,9 +42,6 @@ pub(super) fn configure(settings: &mut Settings, options: &Options, payload_max:
     // A node with an empty directory normally asks to replace the member that has its name. If lost
     // data is to be refused, it asks only with `rejoin`. An operator can still replace the member.
     settings.forbid_replacement = options.on_lost_data == OnLostData::Refuse && !options.rejoin;
-    // A program that has turned comparisons off expects no node to stop because of one.
-    let compares = options.compare_after_entries.is_some();
-    settings.stop_on_divergence = options.stop_on_divergence.unwrap_or(compares);
     settings.quota_bytes = options.quota_bytes;
     // A *feed hold* keeps the log for a consumer of the applied commands.
     settings.feed_hold_bytes = options.max_feed_hold_bytes;

@@ -3,7 +3,7 @@
 //! The caller enters `node_span` first, so a line need not name its node. A *group* is one of up to
 //! thousands of nodes that share a process, their *host*, and so logs less.
 
-use skiff_replica::{ComparisonSubject, Event, Refusal, Replica};
+use skiff_replica::{Event, Refusal, Replica};
 use tracing::{Span, debug, error, info, warn};
 
 use crate::condition::divergence_remedy;
@@ -197,26 +197,9 @@ pub(crate) fn log(event: &Event) {
         Event::TransferAborted { to, why } => {
             warn!(target: TARGET, %to, %why, "leadership transfer failed");
         }
-        Event::ReplicasDiffer(found) if found.subject != ComparisonSubject::State => {
+        Event::ReplicasDiffer(found) => {
             error!(target: TARGET, "{found}; {}", divergence_remedy(found));
         }
-        // The members have compared hashes of their states. `equal` names the majority that agrees.
-        // Without one, the correct state is unknown, so no node stops.
-        Event::ReplicasDiffer(found) if found.equal.is_empty() => error!(
-            target: TARGET,
-            "the state machines of {} diverged at index {}; no majority agrees, so all nodes \
-             keep serving; start any stopped members, and check that the state machine is \
-             deterministic",
-            found.different.join(", "),
-            found.index
-        ),
-        Event::ReplicasDiffer(found) => error!(
-            target: TARGET,
-            "state diverged from the majority at index {} on {}; these nodes will stop and \
-             must rejoin",
-            found.index,
-            found.different.join(", ")
-        ),
         // `given` is the last index that was passed to the state machine.
         Event::SlowMachine { applied, given } => warn!(
             target: TARGET,

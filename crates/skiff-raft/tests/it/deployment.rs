@@ -22,15 +22,19 @@ const NEW: Build = Build { refunds: true, ..OLD };
 struct Cluster {
     network: MemoryNetwork,
     stores: [Arc<MemoryPersistence>; 3],
-    /// The members compare no digests by themselves, and so do not stop either.
-    only_reports: bool,
+    /// The members compare no digests by themselves.
+    on_request: bool,
+    /// Only `a` and `b` are members, so no majority can stop one of them.
+    is_pair: bool,
 }
 
 impl Cluster {
     fn builder<const V: u32>(&self, member: usize, build: Build) -> Builder<Shop<V>> {
-        let builder = node_on(&self.network, NAMES[member], Shop::new(build)).peers(NAMES);
+        let peers = if self.is_pair { &NAMES[..2] } else { &NAMES };
+        let builder = node_on(&self.network, NAMES[member], Shop::new(build));
+        let builder = builder.peers(peers.iter().copied());
         let builder = builder.persistence(Arc::clone(&self.stores[member]));
-        if self.only_reports { builder.compare_after(None) } else { builder }
+        if self.on_request { builder.compare_after(None) } else { builder }
     }
 
     async fn start<const V: u32>(&self, member: usize, build: Build) -> Node<Shop<V>> {
@@ -41,6 +45,10 @@ impl Cluster {
 
     async fn start_all<const V: u32>(&self, [a, b, c]: [Build; 3]) -> [Node<Shop<V>>; 3] {
         tokio::join!(self.start(0, a), self.start(1, b), self.start(2, c)).into()
+    }
+
+    async fn start_pair(&self, [a, b]: [Build; 2]) -> [Node<Shop<1>>; 2] {
+        tokio::join!(self.start(0, a), self.start(1, b)).into()
     }
 
     fn client(&self) -> Client<Shop<2>> {
@@ -169,6 +177,9 @@ async fn without_a_majority_both_sides_report_until_a_third_member_decides() {
     for node in [&a, &b] {
         assert_eq!(report(node).await.unwrap().different, ["a", "b"]);
     }
+    assert_eq!(a.read(Consistency::Linearizable, |shop| shop.balance).await, Ok(-1));
+    let refused = b.read(Consistency::Linearizable, |shop| shop.balance).await.unwrap_err();
+    assert_eq!(refused.code(), "EDIVERGED");
     let _c = cluster.start::<1>(2, NEW).await;
     assert_stops_as_diverged(&b).await;
     assert_eq!(report(&a).await.unwrap().different, ["b"]);
@@ -177,12 +188,12 @@ async fn without_a_majority_both_sides_report_until_a_third_member_decides() {
 #[tokio::test(start_paused = true)]
 async fn a_report_survives_restarts_unless_the_replay_repairs_the_member() {
     for takes_snapshots in [true, false] {
-        let cluster = Cluster { only_reports: true, ..Cluster::default() };
-        let nodes = cluster.start_all::<1>([NEW, NEW, OLD]).await;
+        let cluster = Cluster { on_request: true, is_pair: true, ..Cluster::default() };
+        let nodes = cluster.start_pair([NEW, OLD]).await;
         cluster.lead("a").await;
         nodes[0].command(Order::refund(1)).await.unwrap().unwrap();
         sleep(REPORTED_WITHIN).await;
-        let found = report(&nodes[2]).await.unwrap();
+        let found = report(&nodes[1]).await.unwrap();
 
         let mut restarted = Vec::new();
         for (member, node) in nodes.iter().enumerate() {
@@ -201,8 +212,8 @@ async fn a_report_survives_restarts_unless_the_replay_repairs_the_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_requested_comparison_of_equal_states_ends_the_report() {
-    let cluster = Cluster { only_reports: true, ..Cluster::default() };
-    let nodes = cluster.start_all::<1>([NEW, NEW, OLD]).await;
+    let cluster = Cluster { on_request: true, is_pair: true, ..Cluster::default() };
+    let nodes = cluster.start_pair([NEW, OLD]).await;
     cluster.lead("a").await;
     for _ in 0..2 {
         nodes[0].command(Order::refund(0)).await.unwrap().unwrap();
@@ -217,7 +228,7 @@ async fn a_requested_comparison_of_equal_states_ends_the_report() {
 
 #[tokio::test(start_paused = true)]
 async fn a_program_can_begin_to_recognise_rejections_in_a_rolling_deployment() {
-    let cluster = Cluster { only_reports: true, ..Cluster::default() };
+    let cluster = Cluster { on_request: true, ..Cluster::default() };
     let old = cluster.start_all::<0>([OLD; 3]).await;
     let client = cluster.client();
     let mut nodes = Vec::new();
@@ -277,7 +288,7 @@ async fn a_replay_skips_old_digests_and_an_idle_log_does_not_grow() {
         c.stop().await.unwrap();
         let c = cluster.start::<1>(2, build).await;
         sleep(3 * REPORTED_WITHIN).await;
-        assert_eq!(a.applied().0, first + 6 + if has_digest { 7 } else { 0 });
+        assert_eq!(a.applied().0, first + 6 + 7);
         let digests = c.read(Consistency::Local, Shop::digests_computed).await.unwrap();
         assert!(digests <= 2, "{digests}");
     }
@@ -305,18 +316,17 @@ async fn a_faulty_deployment_that_continues_does_not_stop_the_last_correct_membe
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_report_follows_the_majority_and_no_earlier_comparison_ends_it() {
-    let cluster = Cluster { only_reports: true, ..Cluster::default() };
+async fn other_rejections_stop_a_member_after_an_equal_digest_and_without_automatic_ones() {
+    let cluster = Cluster { on_request: true, ..Cluster::default() };
     let mut nodes = cluster.start_all::<1>([OLD; 3]).await;
     cluster.lead("a").await;
     nodes[0].command(Order::refund(0)).await.unwrap().unwrap_err();
     assert!(nodes[0].compare().await.unwrap().is_equal());
-    for (member, build, outvoted) in [(1, NEW, "b"), (2, NEW, "a"), (1, OLD, "c")] {
-        nodes[member].stop().await.unwrap();
-        nodes[member] = cluster.start(member, build).await;
-        sleep(REPORTED_WITHIN).await;
-        assert_eq!(report(&nodes[0]).await.unwrap().different, [outvoted]);
-    }
+    nodes[1].stop().await.unwrap();
+    nodes[1] = cluster.builder(1, NEW).start().await.unwrap();
+    sleep(REPORTED_WITHIN).await;
+    assert_eq!(report(&nodes[0]).await.unwrap().different, ["b"]);
+    assert_stops_as_diverged(&nodes[1]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,8 @@
 //! Complete nodes compare the digests of their state machines.
 
+mod by_default;
+mod properties;
+
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -7,10 +10,11 @@ use std::sync::{
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, CommandError, Consistency, NodeError, ReadError, StateMachine, transport::MemoryNetwork,
+    At, CommandError, Consistency, NodeError, ReadError, StateMachine, Stateless,
+    transport::MemoryNetwork,
 };
 
-use crate::common::{NAMES, all_ready, leader, soon, start_machines, three};
+use crate::common::{NAMES, all_ready, leader, soon, start_machines};
 
 /// Sums its commands. A test can corrupt its digest through `flaw`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -70,8 +74,10 @@ async fn diverged_node_is_detected_and_stops_serving() {
 }
 
 #[tokio::test]
-async fn state_machines_without_a_digest_are_not_compared() {
-    let nodes = three(&MemoryNetwork::new()).await;
+async fn nodes_without_a_state_are_not_compared() {
+    let network = MemoryNetwork::new();
+    let nodes = start_machines::<Stateless>(&network, &NAMES, |builder| builder).await;
+    all_ready(&nodes).await;
     let leader = soon("a leader", leader(&nodes)).await;
     let refused = soon("an answer", leader.compare()).await;
     assert!(matches!(refused, Err(CommandError::Unsupported { .. })), "{refused:?}");

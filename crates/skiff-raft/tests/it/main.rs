@@ -41,6 +41,7 @@ mod recovery;
 mod rescue;
 mod retention;
 mod sessions;
+mod shared_state;
 mod slow_apply;
 mod slow_clients;
 mod snapshot_lane;

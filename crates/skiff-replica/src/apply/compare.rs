@@ -1,11 +1,11 @@
 //! Compares the members' state machines: appends digest entries and answers `compare` requests.
 
 use skiff_core::{Entry, Index, Instant, Node, NodeId, Payload, Position, Token};
-use skiff_transport::{Digest, Profile};
+use skiff_transport::{Digest, DigestParts, Hello, Profile};
 
 use super::{
     Member,
-    digests::{Me, Support},
+    digests::{Me, Received},
     tally::Difference,
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     event::Event,
     job::Job,
     level::DIGESTS,
-    machine::Encoded,
+    machine::{Encoded, StateDigest},
     peers::Peer,
     requests::{Stage, validation::raise_feature_level},
 };
@@ -27,11 +27,16 @@ impl Member {
     pub(super) fn digest_if_due(&mut self, before: Index, last: &Entry, cx: &mut Context) {
         let every = cx.local.settings.compare_every;
         let interval = |index: Index| every.and_then(|every| index.0.checked_div(every));
-        self.digests.is_due |= interval(before) < interval(last.index);
+        if interval(before) < interval(last.index) && !self.is_turned_off_on_a_peer(cx) {
+            self.digests.is_due = true;
+        }
         if last.payload == Payload::Digest {
             self.digests.is_due = false;
             let is_own = self.digests.appended.take().is_some();
-            let is_useful = is_own || !self.is_outdated(last.position(), cx);
+            let is_requested = self.is_requested(last.index, cx);
+            // A node that has turned comparisons off may have local data in its state.
+            let is_permitted = is_requested || every.is_some();
+            let is_useful = is_permitted && (is_own || !self.is_outdated(last.position(), cx));
             let members = self.raft.memberships_from(last.index).next().cloned();
             // A durable state machine that has stored later entries is past this one. So may be one
             // that has stored only this entry, since a migration can follow without a batch record.
@@ -41,10 +46,29 @@ impl Member {
             if let Some(members) = members.filter(|_| is_useful && !is_past) {
                 self.digests.begin(last.index, members, cx.local.now);
                 self.schedule.digest_requested(last.index, cx.local.now);
-                cx.local.push(Job::Digest { index: last.index });
+                cx.local.push(Job::Digest { index: last.index, is_requested });
             }
         }
         self.append_due_digest(cx);
+    }
+
+    /// Whether a caller has requested the digest entry at `index`. The leader sends that index in
+    /// its profile, ahead of the entry.
+    fn is_requested(&self, index: Index, cx: &Context) -> bool {
+        let peers = self.peer_profiles(cx);
+        self.digests.requested == index || peers.iter().any(|peer| peer.requested_digest == index)
+    }
+
+    /// Whether a connected member has turned automatic comparisons off. The leader then appends no
+    /// entry unrequested, because a member of 0.1.3 hashes its state at every digest entry.
+    fn is_turned_off_on_a_peer(&self, cx: &Context) -> bool {
+        self.peer_profiles(cx).iter().any(|peer| peer.compares_on_request)
+    }
+
+    /// The profiles of the connected members.
+    fn peer_profiles(&self, cx: &Context) -> Vec<Profile> {
+        let links = self.raft.membership().nodes.keys().filter_map(|id| cx.links().path(*id));
+        links.map(|link| cx.links().profile(link)).collect()
     }
 
     /// Whether a later comparison replaces the one at this entry. A long log has thousands of digest
@@ -62,6 +86,7 @@ impl Member {
     pub(crate) fn describe_digests(&self, profile: &mut Profile, now: Instant) {
         profile.compare_after = self.schedule.loaded();
         profile.digest_cost = self.schedule.cost(self.applied, now);
+        profile.requested_digest = self.digests.requested;
     }
 
     pub(crate) fn set_hosted_groups(&mut self, groups: u64) {
@@ -75,31 +100,16 @@ impl Member {
 
     /// On the leader, makes a digest entry due if the schedule asks for one.
     pub(crate) fn schedule_digest(&mut self, cx: &mut Context) {
-        let is_enabled =
-            cx.local.settings.compare_every.is_some() && self.digests.support != Support::Absent;
+        let is_enabled = cx.local.settings.compare_every.is_some() && !self.digests.is_unsupported;
         if !is_enabled || !self.raft.is_caught_up_leader() || cx.space().refuses(0).is_some() {
             return;
         }
-        let members = &self.raft.membership().nodes;
-        if members.len() < 2 {
+        if self.raft.membership().nodes.len() < 2 || self.is_turned_off_on_a_peer(cx) {
             return;
         }
-        let links = members.keys().filter_map(|id| cx.links().path(*id));
-        let peers: Vec<_> = links.map(|link| cx.links().profile(link)).collect();
-        // A rolling restart may be adding the digest. A member that has yet to get it, such as one
-        // in Node.js, would hash something else, and the minority would stop.
-        if peers.iter().any(|peer| peer.compares_on_request) {
-            return;
-        }
-        if !self.schedule.is_due(&peers, &cx.local) {
-            return;
-        }
-        if self.digests.support == Support::Present || self.digests.has_received(|_| true) {
+        let peers = self.peer_profiles(cx);
+        if self.schedule.is_due(&peers, &cx.local) {
             self.digests.is_due = true;
-        } else if self.digests.support == Support::Unknown {
-            // A state machine without a digest should get no entry, and keep its feature level.
-            self.digests.support = Support::Probing;
-            cx.local.push(Job::Digest { index: self.submitted });
         }
     }
 
@@ -113,7 +123,7 @@ impl Member {
     /// The index of this leader's pending digest entry, appended now if necessary. `None` if that
     /// is not possible yet; an error if it is not possible at all.
     fn append_digest(&mut self, cx: &Context) -> Result<Option<Index>, String> {
-        if self.digests.support == Support::Absent {
+        if self.digests.is_unsupported {
             return Err(NO_DIGEST.to_owned());
         }
         let is_in_log = |at: &Position| self.raft.term_at(at.index) == Some(at.term);
@@ -143,6 +153,7 @@ impl Member {
     pub(crate) fn compare(&mut self, token: Token, cx: &mut Context) -> bool {
         match self.append_digest(cx) {
             Ok(Some(index)) => {
+                self.digests.requested = index;
                 let now = cx.local.now;
                 // After half of the caller's time, the request is answered with the digests that
                 // have arrived. A silent member then appears in the result instead of causing a
@@ -160,18 +171,23 @@ impl Member {
     pub(crate) fn digested(
         &mut self,
         index: Index,
-        result: Result<Option<u64>, String>,
+        result: Result<Option<StateDigest>, String>,
         cx: &mut Context,
     ) -> bool {
-        self.digests.support = if result == Ok(None) { Support::Absent } else { Support::Present };
+        self.digests.is_unsupported = result == Ok(None);
         self.schedule.digest_finished(index, result.is_ok(), cx.local.now);
-        self.digests.finish(index, result.as_ref().ok().copied().flatten());
+        self.digests.finish(index, result.clone().ok().flatten());
+        let previous_failure = self.digests.failure.take();
         let what = match result {
             Ok(Some(_)) => return true,
             Ok(None) => NO_DIGEST.to_owned(),
             Err(reason) => {
-                let remark = format!("cannot compute the digest at index {index}: {reason}");
-                cx.local.emit(Event::Remark(remark));
+                // Automatic comparisons would repeat the message every few seconds.
+                if previous_failure.as_ref() != Some(&reason) {
+                    let remark = format!("cannot compute the digest at index {index}: {reason}");
+                    cx.local.emit(Event::Remark(remark));
+                }
+                self.digests.failure = Some(reason.clone());
                 reason
             }
         };
@@ -182,8 +198,19 @@ impl Member {
         false
     }
 
-    pub(crate) fn newest_digest(&self) -> Option<Digest> {
-        self.digests.newest()
+    /// Adds this node's newest digest to a hello. The field that 0.1.3 reads gets only a digest
+    /// that 0.1.3 computes alike.
+    pub(crate) fn announce_digest(&self, hello: &mut Hello) {
+        let Some((index, digest)) = self.digests.newest() else { return };
+        match digest.as_own() {
+            Some(value) => hello.digest = Some(Digest { index, value }),
+            None => hello.digest_parts = Some(DigestParts { index, parts: digest.parts.clone() }),
+        }
+    }
+
+    /// The index at which this node's digest differs from `peer`'s, if no majority has decided.
+    pub(crate) fn digest_differs_from(&self, peer: NodeId) -> Option<Index> {
+        self.digests.disputes.get(&peer).copied()
     }
 
     /// The last index at which this node agreed with a majority, and how long ago that was found.
@@ -193,8 +220,15 @@ impl Member {
 
     /// Records the digest in a member's hello. Returns whether it is new.
     pub(crate) fn receive_digest(&mut self, Peer { node, hello, .. }: &Peer) -> bool {
-        let digest = hello.digest.filter(|_| self.raft.membership().contains(*node));
-        digest.is_some_and(|digest| self.digests.receive(*node, hello.machine_version, digest))
+        if !self.raft.membership().contains(*node) {
+            return false;
+        }
+        let (index, digest) = match (hello.digest, &hello.digest_parts) {
+            (Some(own), _) => (own.index, StateDigest::own(own.value)),
+            (None, Some(all)) => (all.index, StateDigest { parts: all.parts.clone() }),
+            (None, None) => return false,
+        };
+        self.digests.receive(*node, Received { version: hello.machine_version, index, digest })
     }
 
     /// Reports divergence and answers finished comparisons. If this node has diverged from the

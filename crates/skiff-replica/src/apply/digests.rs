@@ -1,15 +1,15 @@
 //! Records each member's digests, and decides whether this node has diverged.
 //!
 //! A node decides only about itself, from the digests of a majority of the voters at the digest's
-//! entry. All nodes use the same voters, so at most one value can have a majority.
+//! entry. All nodes use the same voters, so at most one value can have a majority. Without a
+//! majority, the node notes the peers from which it differs, because one of them may be the leader.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use skiff_core::{Index, Instant, Membership, NodeId, Position};
-use skiff_transport::Digest;
 
 use super::tally::{Tally, Verdict};
-use crate::comparison::Comparison;
+use crate::{comparison::Comparison, machine::StateDigest};
 
 /// The number of recent digests kept per node, for a node that applies them late.
 const KEPT: usize = 8;
@@ -20,7 +20,14 @@ pub(super) struct Digests {
     pub(super) is_due: bool,
     /// A digest entry that this node has appended but not yet submitted.
     pub(super) appended: Option<Position>,
-    pub(super) support: Support,
+    /// The last digest entry that this node has appended on request.
+    pub(super) requested: Index,
+    /// The state machine provides no digest, which only a call can show.
+    pub(super) is_unsupported: bool,
+    /// Why the last digest could not be computed.
+    pub(super) failure: Option<String>,
+    /// The peers from which this node differs while no majority agrees, with the index.
+    pub(super) disputes: BTreeMap<NodeId, Index>,
     /// The index of the last requested comparison that found all members equal.
     pub(super) confirmed: Index,
     /// This node's digests, by ascending index.
@@ -38,7 +45,7 @@ struct Own {
     /// The membership at that entry.
     members: Membership,
     /// `None` while it is computed.
-    value: Option<u64>,
+    value: Option<StateDigest>,
     /// When the comparison began, or the first of consecutive ones that were undecided.
     since: Instant,
     /// Whether members differ here, and no majority agrees.
@@ -48,12 +55,12 @@ struct Own {
 }
 
 /// Another node's digest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Received {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Received {
     /// That node's state machine version.
-    version: u32,
-    /// The hash, and the index at which it was computed.
-    digest: Digest,
+    pub(super) version: u32,
+    pub(super) index: Index,
+    pub(super) digest: StateDigest,
 }
 
 /// An entry at which this node had the same digest as a majority.
@@ -63,17 +70,6 @@ pub(super) struct Agreement {
     pub(super) index: Index,
     /// When the agreement was found.
     pub(super) found_at: Instant,
-}
-
-/// Whether the state machine provides a digest, which only a call can show.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Support {
-    #[default]
-    Unknown,
-    /// A call is in flight.
-    Probing,
-    Present,
-    Absent,
 }
 
 impl Digests {
@@ -99,7 +95,7 @@ impl Digests {
     }
 
     /// `value` is `None` if the digest could not be computed.
-    pub(super) fn finish(&mut self, index: Index, value: Option<u64>) {
+    pub(super) fn finish(&mut self, index: Index, value: Option<StateDigest>) {
         let Some(at) = self.own.iter().position(|own| own.index == index) else { return };
         match (value, self.own.get_mut(at)) {
             (Some(value), Some(own)) => own.value = Some(value),
@@ -110,16 +106,17 @@ impl Digests {
     /// The state was replaced by a snapshot, so its earlier digests no longer describe it.
     pub(super) fn forget_own(&mut self) {
         self.own.clear();
+        self.disputes.clear();
     }
 
     /// Records another node's digest. Returns whether it is new.
-    pub(super) fn receive(&mut self, node: NodeId, version: u32, digest: Digest) -> bool {
+    pub(super) fn receive(&mut self, node: NodeId, newest: Received) -> bool {
         let received = self.received.entry(node).or_default();
-        if received.back() == Some(&Received { version, digest }) {
+        if received.back() == Some(&newest) {
             return false;
         }
-        received.retain(|earlier| earlier.digest.index != digest.index);
-        received.push_back(Received { version, digest });
+        received.retain(|earlier| earlier.index != newest.index);
+        received.push_back(newest);
         if received.len() > KEPT {
             received.pop_front();
         }
@@ -128,12 +125,11 @@ impl Digests {
 
     /// Whether any peer has sent a digest for which `is_wanted` accepts the index.
     pub(super) fn has_received(&self, is_wanted: impl Fn(Index) -> bool) -> bool {
-        self.received.values().flatten().any(|one| is_wanted(one.digest.index))
+        self.received.values().flatten().any(|one| is_wanted(one.index))
     }
 
-    pub(super) fn newest(&self) -> Option<Digest> {
-        let known = |own: &Own| own.value.map(|value| Digest { index: own.index, value });
-        self.own.iter().rev().find_map(known)
+    pub(super) fn newest(&self) -> Option<(Index, &StateDigest)> {
+        self.own.iter().rev().find_map(|own| Some((own.index, own.value.as_ref()?)))
     }
 
     pub(super) const fn agreed(&self) -> Option<Agreement> {
@@ -143,6 +139,7 @@ impl Digests {
     /// Returns the index at which this node has diverged, if it has. Only the newest decidable
     /// digest counts: a state that agrees now is correct, whatever it was before.
     pub(super) fn check(&mut self, me: Me, now: Instant) -> Option<Index> {
+        self.disputes = self.find_disputes(me);
         let decided = |own: &Own| match self.verdict(own, me) {
             Verdict::Undecided => None,
             verdict => Some((own.index, verdict)),
@@ -164,24 +161,54 @@ impl Digests {
         self.agreed.is_some_and(|known| known.index >= index)
     }
 
-    fn verdict(&self, own: &Own, me: Me) -> Verdict {
-        let Some(value) = own.value else { return Verdict::Undecided };
-        self.tally(own, me).verdict(value)
-    }
-
-    fn tally<'o>(&self, own: &'o Own, me: Me) -> Tally<'o> {
-        Tally::new(&own.members, |id| self.value_of(own, me, id))
-    }
-
-    /// A node's digest at this entry. Another state machine version may hash the same state
-    /// differently, so its digests are ignored.
-    fn value_of(&self, own: &Own, me: Me, id: NodeId) -> Option<u64> {
-        if id == me.node {
-            return own.value;
+    /// Visits the entries in order, so that a peer is judged by the newest one with both digests.
+    fn find_disputes(&self, me: Me) -> BTreeMap<NodeId, Index> {
+        let mut disputes = BTreeMap::new();
+        for own in self.own.iter().filter(|own| !self.has_agreed_at(own.index)) {
+            let tally = self.tally(own, me);
+            let Some(ours) = tally.hash_of(me.node) else { continue };
+            if tally.verdict(ours) == Verdict::Agrees {
+                disputes.clear();
+                continue;
+            }
+            for peer in own.members.nodes.keys() {
+                match tally.hash_of(*peer) {
+                    Some(theirs) if theirs == ours => drop(disputes.remove(peer)),
+                    Some(_) => drop(disputes.insert(*peer, own.index)),
+                    None => {}
+                }
+            }
         }
-        let all = self.received.get(&id)?.iter();
-        let mut same = all.filter(|one| one.version == me.version && one.digest.index == own.index);
-        same.next().map(|one| one.digest.value)
+        disputes
+    }
+
+    fn verdict(&self, own: &Own, me: Me) -> Verdict {
+        let Some(ours) = &own.value else { return Verdict::Undecided };
+        self.tally(own, me).verdict(ours.common_hash(&self.comparable(own, me)))
+    }
+
+    /// Counts the members' digests at this entry, by the parts that all of those digests have.
+    fn tally<'o>(&self, own: &'o Own, me: Me) -> Tally<'o> {
+        let digests = self.comparable(own, me);
+        Tally::new(&own.members, |id| Some(self.digest_of(own, me, id)?.common_hash(&digests)))
+    }
+
+    fn comparable<'a>(&'a self, own: &'a Own, me: Me) -> Vec<&'a StateDigest> {
+        let members = own.members.nodes.keys().filter_map(|id| self.digest_of(own, me, *id));
+        // A leader that has removed itself is no member.
+        members.chain(&own.value).collect()
+    }
+
+    /// A node's digest at this entry, if it is comparable with this node's. Another state machine
+    /// version may hash the same state differently, so its digests are ignored.
+    fn digest_of<'a>(&'a self, own: &'a Own, me: Me, id: NodeId) -> Option<&'a StateDigest> {
+        let ours = own.value.as_ref()?;
+        if id == me.node {
+            return Some(ours);
+        }
+        let mut all = self.received.get(&id)?.iter();
+        let same = all.find(|one| one.version == me.version && one.index == own.index)?;
+        Some(&same.digest).filter(|theirs| theirs.is_comparable(ours))
     }
 
     /// The comparison at this entry, and the members without a digest. `None` if this node has no
@@ -247,12 +274,13 @@ mod tests {
         let mut members = Membership::of(voters.iter().map(|id| NodeId(*id)));
         members.nodes.iter_mut().for_each(|(id, node)| node.name = id.to_string());
         digests.begin(Index(10), members, NOW);
-        digests.finish(Index(10), Some(value));
+        digests.finish(Index(10), Some(StateDigest::own(value)));
         digests
     }
 
     fn hear(digests: &mut Digests, node: u128, index: u64, value: u64) {
-        digests.receive(NodeId(node), 0, Digest { index: Index(index), value });
+        let digest = StateDigest::own(value);
+        digests.receive(NodeId(node), Received { version: 0, index: Index(index), digest });
     }
 
     #[test]
@@ -274,6 +302,25 @@ mod tests {
     }
 
     #[test]
+    fn a_dispute_lasts_until_the_peer_or_a_majority_agrees() {
+        let members = Membership::of([1, 2, 3, 4, 5].map(NodeId));
+        let mut digests = Digests::default();
+        let mut disputes_after = |index: u64, peers: &[(u128, u64)]| {
+            digests.begin(Index(index), members.clone(), NOW);
+            digests.finish(Index(index), Some(StateDigest::own(7)));
+            for (node, value) in peers {
+                hear(&mut digests, *node, index, *value);
+            }
+            assert_eq!(digests.check(ME, NOW), None);
+            digests.disputes.iter().map(|(node, at)| (node.0, at.0)).collect::<Vec<_>>()
+        };
+        assert_eq!(disputes_after(10, &[(2, 8), (3, 9), (4, 7)]), [(2, 10), (3, 10)]);
+        assert_eq!(disputes_after(11, &[]), [(2, 10), (3, 10)]);
+        assert_eq!(disputes_after(12, &[(2, 7)]), [(3, 10)]);
+        assert_eq!(disputes_after(13, &[(2, 7), (3, 9), (4, 7)]), []);
+    }
+
+    #[test]
     fn peers_with_conflicting_digests_form_no_majority() {
         let mut digests = of(&[1, 2, 3, 4, 5], 7);
         for (node, value) in [(2, 8), (3, 8), (4, 9), (5, 9)] {
@@ -290,8 +337,10 @@ mod tests {
         for node in 4..9 {
             hear(&mut digests, node, 10, 8);
         }
-        digests.receive(NodeId(2), 1, Digest { index: Index(10), value: 8 });
-        digests.receive(NodeId(3), 1, Digest { index: Index(10), value: 8 });
+        for node in [2, 3] {
+            let digest = StateDigest::own(8);
+            digests.receive(NodeId(node), Received { version: 1, index: Index(10), digest });
+        }
         assert_eq!(digests.check(ME, NOW), None);
         assert_eq!(digests.compare(Index(10), ME).expect("it was looked at").1.len(), 2);
     }
@@ -304,11 +353,11 @@ mod tests {
             hear(&mut digests, 3, index, 8);
         }
         digests.begin(Index(12), Membership::of([1, 2, 3].map(NodeId)), NOW);
-        digests.finish(Index(12), Some(7));
+        digests.finish(Index(12), Some(StateDigest::own(7)));
         assert_eq!(digests.check(ME, NOW), None, "that is too long ago");
         digests.begin(Index(13), Membership::of([1, 2, 3].map(NodeId)), NOW);
         assert_eq!(digests.check(ME, NOW), None, "it is being worked out");
-        digests.finish(Index(13), Some(7));
+        digests.finish(Index(13), Some(StateDigest::own(7)));
         assert_eq!(digests.check(ME, NOW), Some(Index(13)));
         digests.forget_own();
         assert_eq!(digests.check(ME, NOW), None, "the machine was given another state");
@@ -318,7 +367,7 @@ mod tests {
     fn matching_digest_supersedes_an_earlier_mismatch() {
         let mut digests = of(&[1, 2, 3], 7);
         digests.begin(Index(11), Membership::of([1, 2, 3].map(NodeId)), NOW);
-        digests.finish(Index(11), Some(5));
+        digests.finish(Index(11), Some(StateDigest::own(5)));
         for node in [2, 3] {
             hear(&mut digests, node, 10, 8);
             hear(&mut digests, node, 11, 5);
@@ -334,7 +383,7 @@ mod tests {
         let mut reports = Vec::new();
         for round in 0..20 {
             digests.begin(Index(round), members.clone(), Instant(round));
-            digests.finish(Index(round), Some(7));
+            digests.finish(Index(round), Some(StateDigest::own(7)));
             hear(&mut digests, 2, round, 8);
             reports.extend(digests.report(ME, Instant(round), 5).map(|found| found.index));
         }

@@ -97,6 +97,12 @@ impl ResultComparison {
         self.report.as_deref()
     }
 
+    /// The index at which this node's results differ from `peer`'s, if no majority has decided.
+    pub(crate) fn differs_from(&self, peer: NodeId) -> Option<Index> {
+        let finding = self.findings.get(&peer)?;
+        (finding.verdict == Verdict::Undecided).then_some(finding.difference.index)
+    }
+
     pub(crate) fn last_migration(&self) -> Option<&MigrationOutcome> {
         self.own.as_ref()?.migration.as_ref()
     }
@@ -131,7 +137,7 @@ impl ResultComparison {
         }
         self.update_report(cx);
         let outvoted = self.findings.values().find(|it| it.verdict == Verdict::Diverged)?;
-        cx.local.settings.stop_on_divergence.then_some(outvoted.difference)
+        Some(outvoted.difference)
     }
 
     fn find(

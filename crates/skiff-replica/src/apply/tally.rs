@@ -43,6 +43,10 @@ impl<'m> Tally<'m> {
         self.hashes.retain(|id, _| counts(*id));
     }
 
+    pub(super) fn hash_of(&self, id: NodeId) -> Option<u64> {
+        self.hashes.get(&id).copied()
+    }
+
     /// The number of hashes.
     pub(super) fn known(&self) -> usize {
         self.hashes.len()

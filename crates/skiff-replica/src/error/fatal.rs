@@ -218,11 +218,12 @@ pub enum ReplicaError {
     /// The state machine diverged from a majority of the voters.
     #[doc(alias = "diverged")]
     #[error(
-        "the state machine diverged from a majority of the voters at index {index}; {}. Its data is kept, and may have acknowledged writes that the others lack. Find the cause, such as a program that differs between the members. Then start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members",
+        "the state machine diverged from a majority of the voters at index {index}; {}. Its data is kept, and may have acknowledged writes that the others lack. Find the cause; {causes}. Then start the node with `--rejoin`, which quarantines its data directory and fetches the state from the other members",
         match agreed {
             Some(agreed) => format!("the states last matched at index {agreed}"),
             None => "no earlier match is known".to_owned(),
-        }
+        },
+        causes = crate::USUAL_CAUSES
     )]
     Differs {
         /// The last index at which the states matched, if they were compared since startup.

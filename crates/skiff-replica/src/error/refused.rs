@@ -127,6 +127,11 @@ impl Refused {
         }
     }
 
+    pub(crate) fn diverged(message: String) -> Self {
+        let code = code::DIVERGED.to_owned();
+        Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))
+    }
+
     pub(crate) fn other_instance(message: String) -> Self {
         let code = code::OTHER_INSTANCE.to_owned();
         Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))

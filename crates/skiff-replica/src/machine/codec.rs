@@ -5,6 +5,7 @@
 
 mod depth;
 mod form;
+mod hasher;
 mod reader;
 mod shape;
 mod writer;
@@ -15,12 +16,14 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 pub(crate) use self::form::is_extended;
+pub(super) use self::hasher::{Sample, sample};
 use self::{
     depth::{Limits, Place, on_large_stack},
     form::Form,
     shape::{Scope, Shape},
     writer::shape,
 };
+use super::StateDigest;
 
 /// Bounds the search for ignored fields: each probe encodes and decodes the whole value.
 const FAILED_PROBES_MAX: usize = 64;
@@ -114,6 +117,16 @@ pub(super) fn encode_state<T: Serialize + DeserializeOwned + Sync>(state: &T) ->
         Ok(())
     })?;
     Ok(bytes)
+}
+
+/// Hashes the state of a state machine.
+pub(super) fn digest_state<T: Serialize + Sync>(state: &T) -> Result<StateDigest> {
+    let mut digest = None;
+    with_enough_stack(Limits::STATE, &mut |limits| {
+        digest = Some(hasher::digest(state, limits)?);
+        Ok(())
+    })?;
+    Ok(digest.expect("set by the successful attempt"))
 }
 
 /// Decodes the state of a state machine.

@@ -8,7 +8,7 @@ use skiff_storage::{SnapshotMeta, SnapshotSource, SnapshotStore};
 
 use super::{
     Answer, Applier, Checkpoint, Emitted, MachineResults, ResultsKey, SnapshotWriter, Snapshots,
-    chunks::restore_opened,
+    StartedDigest, StateDigest, chunks::restore_opened,
 };
 use crate::{sessions::Sessions, types::MachineError};
 
@@ -76,7 +76,12 @@ erased_applier! {
     fn capture(self: &Self) -> Result<Bytes, MachineError>;
     fn view(self: &Self, upto: Index) -> Result<SnapshotWriter, MachineError>;
     fn view_for(self: &Self, meta: &SnapshotMeta) -> Result<SnapshotWriter, MachineError>;
-    fn digest(self: &Self, index: Index) -> Result<Option<u64>, MachineError>;
+    fn digest(self: &Self, index: Index) -> Result<Option<StateDigest>, MachineError>;
+    fn start_digest(
+        self: &Self,
+        index: Index,
+        max_pause: Option<std::time::Duration>
+    ) -> Result<StartedDigest, MachineError>;
     fn on_corruption(self: &mut Self, report: Box<dyn FnOnce(MachineError) + Send>);
     fn checkpoint(self: &mut Self, mark: Checkpoint) -> Result<(), MachineError>;
     fn restore(self: &mut Self, content: &[u8], mark: Checkpoint) -> Result<(), MachineError>;

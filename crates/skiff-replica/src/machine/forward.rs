@@ -139,6 +139,12 @@ macro_rules! forward {
         fn defer_digest(&self) -> Option<$crate::DeferredDigest> {
             $crate::Snapshots::defer_digest(&self.$field)
         }
+        fn digest_of_value(
+            &self,
+            max_pause: Option<::core::time::Duration>,
+        ) -> ::core::result::Result<Option<$crate::DigestJob>, $crate::MachineError> {
+            $crate::Snapshots::digest_of_value(&self.$field, max_pause)
+        }
     };
 
     // Expands to the item unless the list has its name. A macro can compare a name only with a

@@ -4,19 +4,20 @@ use std::{
     cell::Cell,
     io::{self, Read, Write},
     mem,
+    time::Duration,
 };
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use skiff_core::Index;
 
-use super::{At, Batch, Checkpoint, MigrationOutcome, Opened, StateMachine, codec};
+use super::{
+    At, Batch, Checkpoint, MigrationOutcome, Opened, StateDigest, StateMachine, codec, view::View,
+};
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
 const SERDE_CODEC: &str = "msgpack-named";
-/// An encoded state is written in chunks of this size, because the destination may copy each one.
-const CHUNK_BYTES: usize = 64 << 10;
 
 thread_local! {
     /// Set by the default [`Snapshots::checkpoint`], whose result cannot say that it stored nothing.
@@ -32,6 +33,9 @@ pub type SnapshotWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Sen
 
 /// Computes a [deferred digest](Snapshots::defer_digest) from a point-in-time view of the state.
 pub type DeferredDigest = Box<dyn FnOnce() -> Result<u64, MachineError> + Send>;
+
+/// Computes a digest in the background. Internal; not a stable API.
+pub type DigestJob = Box<dyn FnOnce() -> Result<StateDigest, MachineError> + Send>;
 
 /// Returns a read-only state machine that shows an engine's last commit, with the index of the last
 /// entry in that commit. See [`Snapshots::commit_reader`].
@@ -173,6 +177,18 @@ pub trait Snapshots: StateMachine {
         None
     }
 
+    /// Like [`defer_digest`](Self::defer_digest), for a state machine without a digest of its own:
+    /// the job hashes the state's value. An implementation that can abandon the capture of the view
+    /// does so after `max_pause`. Internal; not a stable API.
+    #[doc(hidden)]
+    fn digest_of_value(
+        &self,
+        max_pause: Option<Duration>,
+    ) -> Result<Option<DigestJob>, MachineError> {
+        let _ = max_pause;
+        Ok(None)
+    }
+
     /// Lets reads and queries continue during [`apply_batch`](Self::apply_batch) and
     /// [`checkpoint`](Self::checkpoint), for an engine that can read beside an open transaction.
     /// Called once, after the state machine is opened.
@@ -201,16 +217,17 @@ impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
     const KEEPS_MARKS: bool = false;
 
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
-        let state = self.clone();
-        Ok(Box::new(move |mut to| {
-            if Self::VERIFY_SNAPSHOTS {
-                let bytes = codec::encode_state(&state).map_err(io::Error::other)?;
-                drop(state);
-                bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| to.write_all(chunk))
-            } else {
-                rmp_serde::encode::write_named(&mut to, &state).map_err(io::Error::other)
-            }
-        }))
+        let view = View::of(self);
+        Ok(Box::new(move |to| view.write(to)))
+    }
+
+    fn digest_of_value(&self, _: Option<Duration>) -> Result<Option<DigestJob>, MachineError> {
+        // A node without a state needs no digest entries.
+        if size_of::<Self>() == 0 {
+            return Ok(None);
+        }
+        let view = View::of(self);
+        Ok(Some(Box::new(move || view.digest().map_err(MachineError::new))))
     }
 
     fn restore(

@@ -1,10 +1,14 @@
 //! Dispatches the comparisons of the members' digests and results.
 
-use skiff_core::NodeId;
+use skiff_core::{Index, NodeId};
 use skiff_transport::Results;
 
-use super::Replica;
-use crate::{comparison::Comparison, machine::MigrationOutcome};
+use super::{Replica, phase::Phase};
+use crate::{
+    comparison::{Comparison, USUAL_CAUSES},
+    error::Refused,
+    machine::MigrationOutcome,
+};
 
 impl Replica {
     /// The members whose rejections or migrations differ.
@@ -17,6 +21,25 @@ impl Replica {
     #[must_use]
     pub fn last_migration(&self) -> Option<&MigrationOutcome> {
         self.results.last_migration()
+    }
+
+    /// The index at which this node's state differs from the leader's, while no majority agrees on
+    /// either. The node then refuses reads, so that all reads come from one state. It still votes.
+    #[must_use]
+    #[inline]
+    pub fn differs_from_leader(&self) -> Option<Index> {
+        let Phase::Member(member) = &self.phase else { return None };
+        let leader = member.raft.leader()?;
+        member.digest_differs_from(leader).or_else(|| self.results.differs_from(leader))
+    }
+
+    pub(super) fn refusal_for_divergence(&self) -> Option<Refused> {
+        let index = self.differs_from_leader()?;
+        Some(Refused::diverged(format!(
+            "this node refuses reads, because its state differs from the leader's at index \
+             {index}, and no majority agrees; {USUAL_CAUSES}. Read from the leader, start any \
+             stopped members, and correct the program"
+        )))
     }
 
     /// Runs in each hello interval, and before the replica falls asleep.

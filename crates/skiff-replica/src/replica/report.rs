@@ -258,7 +258,7 @@ pub(super) fn hello(
         ..bootstrap.hello(&cx.local)
     };
     if let Phase::Member(member) = phase {
-        hello.digest = member.newest_digest();
+        member.announce_digest(&mut hello);
         // Members that changed their addresses at once find each other through these hints.
         hello.moved = addresses::moved(&member.raft, cx.links(), &cx.local);
     }

@@ -154,6 +154,15 @@ impl Replica {
         }
     }
 
+    /// The refusal of a request because another node may serve other data.
+    fn refusal_for_conflict(&self, operation: &Operation) -> Option<Refused> {
+        let is_read = matches!(operation, Operation::Read(_) | Operation::Query { .. });
+        match self.refusal_for_rival(operation) {
+            None if is_read => self.refusal_for_divergence(),
+            refusal => refusal,
+        }
+    }
+
     /// The refusal of a command or read while a rival instance runs. Backups and membership changes
     /// still work, because an operator needs them to end the split.
     fn refusal_for_rival(&self, operation: &Operation) -> Option<Refused> {
@@ -175,7 +184,7 @@ impl Replica {
     /// Dispatches a request by its kind. It has passed the rules of `handle_request`, and does not
     /// have to wait for the replay.
     fn serve(&mut self, token: Token, operation: Operation) {
-        if let Some(refused) = self.refusal_for_rival(&operation) {
+        if let Some(refused) = self.refusal_for_conflict(&operation) {
             return self.cx.refuse(token, refused);
         }
         let cx = &mut self.cx;
@@ -341,7 +350,8 @@ impl Replica {
             // yet.
             Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
                 if member.compare(token, cx) {
-                    return;
+                    // The profile tells the members that the entry was requested.
+                    return self.broadcast_profile();
                 }
             }
             Some(_) if member.raft.is_leader() => {
@@ -555,7 +565,7 @@ impl Replica {
         let has_leader = self.raft().and_then(Raft::leader).is_some_and(is_reachable);
         for token in self.cx.requests.release(has_leader, &self.cx.local) {
             let Some(operation) = self.cx.requests.deferred_operation(token) else { continue };
-            match self.refusal_for_rival(&operation) {
+            match self.refusal_for_conflict(&operation) {
                 Some(refused) => self.cx.refuse(token, refused),
                 None => self.route(token, operation),
             }

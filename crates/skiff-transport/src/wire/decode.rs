@@ -40,10 +40,10 @@ use super::{
     entries, generated as pb,
 };
 use crate::envelope::{
-    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, HashRange, Hello, HostInfo, Joins,
-    Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress, Refusal, Request,
-    Results, SessionAsk, SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, DigestParts, Envelope, FeedChunk,
+    FeedFetch, FeedProfile, Fetch, Fetched, Fitness, Found, Genesis, Got, HashRange, Hello,
+    HostInfo, Joins, Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Profile, Progress,
+    Refusal, Request, Results, SessionAsk, SnapshotPiece, Standing,
 };
 
 /// The field number of `Offer.terms`, and the most items in it.
@@ -203,6 +203,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 compare_after: it.compare_after.map(|at| core_position(Some(at))),
                 digest_cost: it.digest_cost,
                 compares_on_request: it.compares_on_request,
+                requested_digest: Index(it.requested_digest),
                 store_blocked: it.store_blocked,
                 imported_state: it.imported_state.try_into().ok(),
             }));
@@ -304,6 +305,10 @@ fn hello(part: Bytes) -> Result<Body, WireError> {
         level_in_use: it.level_in_use,
         machine_version: it.machine_version,
         digest: it.digest.map(|it| Digest { index: Index(it.index), value: it.value }),
+        digest_parts: it.digest_parts.map(|it| DigestParts {
+            index: Index(it.index),
+            parts: it.ids.into_iter().zip(it.hashes).collect(),
+        }),
         former: node_id(it.former),
         committed: Index(it.committed),
         moved: it.moved.into_iter().map(moved).collect(),

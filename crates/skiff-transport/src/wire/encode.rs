@@ -201,6 +201,11 @@ fn hello(hello: &Hello) -> pb::Hello {
         level_in_use: hello.level_in_use,
         machine_version: hello.machine_version,
         digest: hello.digest.map(|it| pb::Digest { index: it.index.0, value: it.value }),
+        digest_parts: hello.digest_parts.as_ref().map(|it| pb::DigestParts {
+            index: it.index.0,
+            ids: it.parts.keys().copied().collect(),
+            hashes: it.parts.values().copied().collect(),
+        }),
         former: node(hello.former),
         committed: hello.committed.0,
         moved: hello.moved.iter().map(moved).collect(),
@@ -376,6 +381,7 @@ fn profile(it: &Profile) -> pb::Profile {
         compare_after,
         digest_cost,
         compares_on_request,
+        requested_digest,
         store_blocked,
         imported_state,
     } = *it;
@@ -399,6 +405,7 @@ fn profile(it: &Profile) -> pb::Profile {
         compare_after,
         digest_cost,
         compares_on_request,
+        requested_digest: requested_digest.0,
         store_blocked,
         imported_state: imported_state.map_or(0, u64::from),
     }

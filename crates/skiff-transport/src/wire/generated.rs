@@ -173,6 +173,9 @@ pub struct Hello {
     /// Present if the sender is a host of groups, and answers a client outside any channel.
     #[prost(message, optional, tag = "25")]
     pub host: ::core::option::Option<HostInfo>,
+    /// Takes the place of `digest` if Skiff has computed the digest from the state's value.
+    #[prost(message, optional, tag = "26")]
+    pub digest_parts: ::core::option::Option<DigestParts>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HostInfo {
@@ -197,6 +200,17 @@ pub struct Digest {
     pub index: u64,
     #[prost(fixed64, tag = "2")]
     pub value: u64,
+}
+/// The hashes of the parts of the sender's state after it applied the entry at `index`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestParts {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The parts' IDs, ascending, and their hashes in the same order.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed64, repeated, tag = "3")]
+    pub hashes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Listed {
@@ -314,6 +328,9 @@ pub struct Profile {
     /// A hash of the state that a fresh sender has imported for a new cluster. Zero if it has none.
     #[prost(fixed64, tag = "11")]
     pub imported_state: u64,
+    /// The last digest entry that the sender has appended on request. Zero if there is none.
+    #[prost(uint64, tag = "12")]
+    pub requested_digest: u64,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

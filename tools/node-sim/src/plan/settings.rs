@@ -202,7 +202,6 @@ impl Settings {
             .command_timeout(self.command_timeout())
             .backup_timeout(Duration::from_secs(30))
             .on_lost_data(OnLostData::default())
-            .stop_on_divergence(true)
             .timers(true);
         builder = set(builder, self.isolated, |builder, value| builder.isolated(value));
         builder = set(builder, self.election_timeout_ms, |builder, ms| {

@@ -1,19 +1,21 @@
 //! The trials of "Divergence" in `docs/operating.md`.
 //!
 //! One member diverges, and no operator asks for a comparison. All other members must report that
-//! member. It must stop, and the reports must end once it has rejoined.
+//! member. It must stop, and the reports must end once it has rejoined. While a third member is
+//! down, no majority agrees, and at most one of the other two may serve reads.
 //!
 //! A report of a divergence that no step or trial has planted fails any plan.
 
 use std::time::Duration;
 
-use skiff::{Comparison, ComparisonSubject};
+use skiff::{Comparison, ComparisonSubject, Consistency};
 use tokio::time::sleep;
 
-use super::Site;
+use super::{Site, site::text};
 use crate::{
     engine::DISPUTED_KEY,
-    operator::{persist, readmit},
+    operator::{hold, persist, readmit, release},
+    plan::Topology,
     world::lock,
 };
 
@@ -33,6 +35,11 @@ pub(super) async fn of_rejections(site: Site) {
 
 pub(super) async fn of_digests(site: Site) {
     plant(site, ComparisonSubject::State).await;
+    // The stop of a host would concern its other groups too.
+    let is_standalone = site.world.plan.topology == Topology::Nodes;
+    if is_standalone && site.world.plan.voters == 3 && site.members().len() == 3 {
+        without_a_majority(site).await;
+    }
     let attempt = || async {
         // A sleeping group is not compared.
         let _may_fail = site.try_write(100).await;
@@ -40,6 +47,35 @@ pub(super) async fn of_digests(site: Site) {
     };
     persist("report the diverged digest", attempt).await;
     repair(site).await;
+}
+
+async fn without_a_majority(site: Site) {
+    let mut others = site.members();
+    others.retain(|member| member.server.index != site.server.index);
+    let [other, absent] = others[..] else { return };
+    hold(absent.server).await;
+    let is_undecided = || async {
+        let _may_fail = site.try_write(100).await;
+        let all = lock(&site.group.instance().divergence_reports).clone().unwrap_or_default();
+        let has_report = |member: &Site| all.contains_key(&member.server.index);
+        if [site, other].iter().all(has_report) { Ok(()) } else { Err("no report".to_owned()) }
+    };
+    persist("report the difference without a majority", is_undecided).await;
+    for member in [site, other] {
+        let serves_as_follower = on_node!(member, node => {
+            let before = node.status().await;
+            node.read(Consistency::Linearizable, |_| ()).await.map_err(text)?;
+            let is_follower = before.leader.is_some_and(|leader| leader != before.id);
+            Ok(is_follower && node.status().await.term == before.term)
+        });
+        require!(
+            serves_as_follower.await != Ok(true),
+            EqualStates,
+            "{} serves reads, although it differs from the leader",
+            member.server.name
+        );
+    }
+    release(absent.server);
 }
 
 async fn plant(site: Site, subject: ComparisonSubject) {

@@ -152,7 +152,7 @@ async fn start<M: Snapshots + Default>(root: &Path, node: usize, addresses: &[St
     let name = NAMES[node];
     let builder = Node::builder().state_machine(M::default()).id(name).data_dir(root.join(name));
     let builder = builder.listen(&addresses[node]).peers(addresses).command_timeout(TIMEOUT);
-    builder.on_lost_data(OnLostData::Refuse).stop_on_divergence(false).start().await.unwrap()
+    builder.on_lost_data(OnLostData::Refuse).start().await.unwrap()
 }
 
 /// Waits until the node has found that `a` and `b` outvote the rejections of `c`.

@@ -10,8 +10,8 @@ use std::{
 
 use bytes::Bytes;
 use skiff_replica::{
-    Answer, Applier, ApplyError, DeferredDigest, Encoded, ErasedApplier, Index, MachineError,
-    Outcome, Refused, Settings, Snapshots, StartedQuery, Token,
+    Answer, Applier, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome, Refused,
+    Settings, Snapshots, StartedQuery, Token,
     core::{Config, Run},
     is_remote,
 };
@@ -45,9 +45,6 @@ pub(crate) struct Hooks {
     pub(crate) offload: Option<OffloadFn>,
     pub(crate) screen: Option<Screen>,
 }
-
-/// The job that [`Snapshots::scrub`] returns.
-pub(crate) type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 
 /// The properties of a state machine type, known before the state machine is opened.
 #[derive(Clone, Copy)]
@@ -85,8 +82,6 @@ impl MachineType {
 pub(crate) trait Machine: ErasedApplier {
     /// Applies the batch, or its first part if that takes [`BATCH_TIME`] from `began`.
     fn apply(&mut self, apply: &Committed, began: Instant) -> Applied;
-    fn scrub(&self) -> Option<Scrub>;
-    fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError>;
     fn snapshot_version(&self) -> u32;
     fn check_files(&self) -> Result<(), MachineError>;
     fn commit_reader(&self) -> Option<CommitReader>;
@@ -122,14 +117,6 @@ impl<M: Snapshots> Machine for Applier<M> {
         let responses =
             (!responses.is_empty()).then(|| Box::new(ResponsesOf::<M>(responses.into_iter())) as _);
         Applied { result, responses, answers: self.take_answers() }
-    }
-
-    fn scrub(&self) -> Option<Scrub> {
-        self.machine().scrub()
-    }
-
-    fn defer_digest(&self, index: Index) -> Result<Option<DeferredDigest>, MachineError> {
-        Self::defer_digest(self, index)
     }
 
     fn snapshot_version(&self) -> u32 {

@@ -45,6 +45,7 @@ use tokio::{
 };
 use tracing::Dispatch;
 
+pub(super) use self::digest::DigestJobs;
 use super::{
     erased::{Committed, Hooks, SharedMachine},
     file_check::FileCheck,
@@ -85,7 +86,7 @@ pub(crate) enum Work {
     TakeSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader> },
     StreamSnapshot { meta: Box<SnapshotMeta>, log: Arc<dyn LogReader>, streams: BackupStreams },
     CheckFiles,
-    Digest { index: Index },
+    Digest { index: Index, is_requested: bool },
     Close { index: Index, reason: String },
     Query(Query),
     Respond { token: Token, result: Result<Bytes, Refused> },
@@ -130,6 +131,7 @@ pub(crate) struct MachineTask {
     pub(super) reported_results: Option<ResultsKey>,
     /// Whether the last checkpoint was left out.
     pub(super) is_checkpoint_postponed: bool,
+    pub(super) digests: DigestJobs,
     pub(super) queries: DeferredQueries,
     pub(super) files: Arc<FileCheck>,
     /// Set when the node has ended. The remaining jobs are then dropped.
@@ -237,8 +239,6 @@ impl MachineTask {
         self.state_replaced(&*machine.write().await);
         self.start_hold = None;
         let mut last = Ok(());
-        // The last digest that was started in the background. The next one waits for it.
-        let mut latest_digest = None;
         // The start of the current time slice; `None` if the next job begins a new one.
         let mut slice_began = None;
         // `hold` lives until the end of the iteration, so a paused clock stands still until the
@@ -275,7 +275,7 @@ impl MachineTask {
                     self.files.run_requested(&*machine, &self.mailbox);
                     self.applied.record_usage(machine.quota_usage());
                 }
-                Work::Digest { index } => self.digest(index, &mut latest_digest).await,
+                Work::Digest { index, is_requested } => self.digest(index, is_requested).await,
                 // The state is known to be wrong, so all further reads must fail.
                 Work::Close { index, reason } => self.machine.write().await.close(index, reason),
                 Work::Query(query) => self.answer(query, &mut hold).await,

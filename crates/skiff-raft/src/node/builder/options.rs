@@ -409,20 +409,11 @@ impl<M: Snapshots> Builder<M> {
 
     /// Compares the members' [digests](crate::StateMachine::digest) after at most this many entries.
     /// They are also compared a few seconds after a command, a restart or a snapshot's installation,
-    /// as far as 1% of a core allows. A node that has diverged from the majority stops. `None`
-    /// compares digests only [on request](crate::Node::compare). The leader's value applies.
-    /// Default: 1,048,576.
+    /// as far as 1% of a core allows. A node that has diverged from the majority stops. With
+    /// `None` on any member, digests are compared only [on request](crate::Node::compare).
+    /// Otherwise the leader's value applies. Default: 1,048,576.
     pub const fn compare_after(mut self, entries: Option<u64>) -> Self {
         self.options.compare_after_entries = entries;
-        self
-    }
-
-    /// Whether the node stops if it has [rejected](crate::StateMachine::IS_REJECTION) other commands
-    /// or migrations than a majority. With `false`, the node only reports the difference. A
-    /// different digest always stops it. Default: `true`, unless
-    /// [`compare_after`](Self::compare_after) is `None`.
-    pub const fn stop_on_divergence(mut self, stops: bool) -> Self {
-        self.options.stop_on_divergence = Some(stops);
         self
     }
 

@@ -72,7 +72,7 @@ pub(super) fn execute<M: Snapshots + Queries>(
             let result = write_snapshot(snapshots, &meta, view, &|| true);
             Input::SnapshotTaken { position: meta.position, result }
         }
-        Job::Digest { index } => Input::Digested { index, result: text(applier.digest(index)) },
+        Job::Digest { index, .. } => Input::Digested { index, result: text(applier.digest(index)) },
         Job::CloseMachine { index, reason } => {
             applier.close(index, reason);
             return None;

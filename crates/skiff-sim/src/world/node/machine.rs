@@ -186,7 +186,7 @@ impl Machine {
                 cx.reached.checkpoints += 1;
                 Input::Checkpointed { position, result: Ok(()) }
             }
-            Job::Digest { index } => {
+            Job::Digest { index, .. } => {
                 cx.reached.digests += 1;
                 Input::Digested { index, result: self.applier.digest(index).map_err(text) }
             }

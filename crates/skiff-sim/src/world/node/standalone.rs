@@ -123,7 +123,7 @@ impl Standalone {
                 let content = process.machine.content(&meta)?;
                 return Ok(process.run_snapshot_job(&SnapshotJob::taking(meta, content, is_stream)));
             }
-            Job::Digest { index } => Input::Digested {
+            Job::Digest { index, .. } => Input::Digested {
                 index,
                 result: applier.digest(index).map_err(|it| it.to_string()),
             },

@@ -7,10 +7,10 @@ use skiff_core::{
     Payload, Position, Round, Term,
 };
 use skiff_transport::{
-    Admission, Answer, Ask, Body, Channel, Consistency, Digest, Envelope, FeedChunk, FeedFetch,
-    FeedProfile, Fetch, Fetched, Found, Genesis, Got, HashRange, Hello, HostInfo, Joins, Listed,
-    MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request, Results, SessionAsk,
-    SnapshotPiece, Standing,
+    Admission, Answer, Ask, Body, Channel, Consistency, Digest, DigestParts, Envelope, FeedChunk,
+    FeedFetch, FeedProfile, Fetch, Fetched, Found, Genesis, Got, HashRange, Hello, HostInfo, Joins,
+    Listed, MemberChange, Moved, Newcomer, Offer, Outcome, Progress, Refusal, Request, Results,
+    SessionAsk, SnapshotPiece, Standing,
 };
 
 pub(super) fn any_envelope() -> BoxedStrategy<Envelope> {
@@ -219,6 +219,10 @@ fn any_hello() -> BoxedStrategy<Hello> {
             level_in_use: version.0,
             machine_version: version.1,
             digest: version.2.map(|(index, value)| Digest { index: Index(index), value }),
+            digest_parts: version.2.map(|(index, value)| DigestParts {
+                index: Index(index),
+                parts: [(1, value), (value, index)].into(),
+            }),
             former: list.5,
             moved,
         })
@@ -419,6 +423,7 @@ fn any_profile() -> impl Strategy<Value = Body> {
         it.compare_after = compare_after;
         it.digest_cost = digest_cost;
         it.compares_on_request = compare_after.is_none();
+        it.requested_digest = Index(digest_cost / 2);
         it.store_blocked = feed.is_none();
         it.imported_state = digest_cost.try_into().ok();
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);

@@ -1,22 +1,72 @@
 //! Computes the digest by which the nodes compare their states.
+//!
+//! Commands wait while the state machine hashes itself, or captures a view of its state. That
+//! *pause* must not make them time out, unless a caller has requested the comparison. A state
+//! machine that cannot keep the pause short therefore takes part only in requested comparisons.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use skiff_replica::{Index, Input, MachineError};
+use skiff_replica::{Index, Input, MachineError, StartedDigest};
 use tokio::task::JoinHandle;
 
 use super::MachineTask;
-use crate::driver::machine::erased::Machine;
+
+/// A pause may take this share of the command timeout.
+const TIMEOUT_DIVISOR: u32 = 3;
+/// Nor may it take longer than this, because the renewals of locks and leases wait too.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct DigestJobs {
+    max_pause: Duration,
+    /// The sum of the pauses of at least `max_pause` since the last shorter one.
+    long_pauses: Duration,
+    /// The last job that was started in the background. The next one waits for it.
+    latest: Option<JoinHandle<()>>,
+}
+
+impl DigestJobs {
+    pub(crate) fn new(command_timeout: Duration) -> Self {
+        let max_pause = PAUSE_MAX.min(command_timeout / TIMEOUT_DIVISOR);
+        Self { max_pause, long_pauses: Duration::ZERO, latest: None }
+    }
+
+    fn record_pause(&mut self, pause: Duration) {
+        let is_long = pause >= self.max_pause;
+        self.long_pauses = if is_long { self.long_pauses + pause } else { Duration::ZERO };
+    }
+
+    /// A single pause that is barely too long may be a stall of the host.
+    fn is_too_slow(&self) -> bool {
+        self.long_pauses >= 2 * self.max_pause
+    }
+
+    fn refusal(&self) -> String {
+        format!(
+            "the digest makes commands wait for over {} ms, so this node takes part only in \
+             requested comparisons; give the state machine a quick digest, such as a running \
+             checksum, or a deferred one",
+            self.max_pause.as_millis()
+        )
+    }
+}
 
 impl MachineTask {
-    /// Computes a digest on a blocking thread, while reads continue and commands wait.
-    ///
-    /// A state machine may instead defer the digest, or add a *scrub*, which verifies its stored
-    /// data. Such a job runs in the background, and delays only the result. `latest` is the last of
-    /// those jobs, which the next one waits for.
-    pub(super) async fn digest(&self, index: Index, latest: &mut Option<JoinHandle<()>>) {
+    /// Starts a digest on a blocking thread, while reads continue and commands wait. What the state
+    /// machine defers runs in the background, and delays only the result.
+    pub(super) async fn digest(&mut self, index: Index, is_requested: bool) {
+        if !is_requested && self.digests.is_too_slow() {
+            let result = Err(self.digests.refusal());
+            return self.mailbox.input(Input::Digested { index, result });
+        }
+        let max_pause = (!is_requested).then_some(self.digests.max_pause);
         let machine = Arc::clone(&self.machine).read_owned().await;
-        let job = match blocking(move || start_digest(&*machine, index)).await {
+        let began = Instant::now();
+        let started = blocking(move || machine.start_digest(index, max_pause)).await;
+        self.digests.record_pause(began.elapsed());
+        let job = match started {
             Ok(StartedDigest::Deferred(job)) => job,
             Ok(StartedDigest::Computed(digest)) => {
                 return self.mailbox.input(Input::Digested { index, result: Ok(digest) });
@@ -25,10 +75,10 @@ impl MachineTask {
                 return self.mailbox.input(Input::Digested { index, result: Err(reason) });
             }
         };
-        let previous = latest.take();
+        let previous = self.digests.latest.take();
         let mailbox = self.mailbox.clone();
         let interrupt = self.interrupt.clone();
-        *latest = Some(self.workers.spawn(async move {
+        self.digests.latest = Some(self.workers.spawn(async move {
             if let Some(previous) = previous {
                 let _ended = previous.await;
             }
@@ -36,25 +86,9 @@ impl MachineTask {
                 return;
             }
             let result = blocking(move || interrupt.during(job)).await;
-            mailbox.input(Input::Digested { index, result });
+            mailbox.input(Input::Digested { index, result: result.map(Some) });
         }));
     }
-}
-
-enum StartedDigest {
-    Computed(Option<u64>),
-    Deferred(Box<dyn FnOnce() -> Result<Option<u64>, MachineError> + Send>),
-}
-
-fn start_digest(machine: &dyn Machine, index: Index) -> Result<StartedDigest, MachineError> {
-    if let Some(job) = machine.defer_digest(index)? {
-        return Ok(StartedDigest::Deferred(Box::new(move || job().map(Some))));
-    }
-    let digest = machine.digest(index)?;
-    Ok(match machine.scrub() {
-        Some(scrub) => StartedDigest::Deferred(Box::new(move || scrub().map(|()| digest))),
-        None => StartedDigest::Computed(digest),
-    })
 }
 
 async fn blocking<T: Send + 'static>(
