@@ -163,7 +163,8 @@ declare namespace Node {
     /**
      * Replaces the state with one that `snapshot` returned. With the option `version`, the second
      * argument is the version that wrote the state. With `lastAppliedCommitIndex`, it is that version
-     * too, and the third argument is the index to store.
+     * too, and the third argument is the index to store. In the JSON encoding, the node stops unless
+     * this function rebuilds each Date, Buffer or class instance from its plain data.
      */
     restore?: ((state: any, ...version: any[]) => any) | null | undefined;
     /**

@@ -9,7 +9,7 @@ const v8 = require('node:v8');
 const { ApplyFailure } = require('./apply-failure');
 const { checkJson, checkV8 } = require('./fidelity');
 
-/** @import { Encoding, Path, Report } from './fidelity' */
+/** @import { Encoding, Path, Report, Visit } from './fidelity' */
 
 const KEY = '$skiff.v8';
 const PREFIX = `{"${KEY}":`;
@@ -37,13 +37,19 @@ const accessor = (key) => {
 
 /**
  * @param {string} subject
+ * @param {Path} path
+ */
+const placeOf = (subject, path) => {
+  const accessors = path.slice(0, MAX_PATH_SHOWN).map(accessor).join('');
+  return `${subject}${accessors}${path.length > MAX_PATH_SHOWN ? '...' : ''}`;
+};
+
+/**
+ * @param {string} subject
  * @param {string} what
  * @param {Path} path
  */
-const unsupported = (subject, what, path) => {
-  const place = path.slice(0, MAX_PATH_SHOWN).map(accessor).join('');
-  return new TypeError(`${subject}${place}${path.length > MAX_PATH_SHOWN ? '...' : ''} is ${what}`);
-};
+const unsupported = (subject, what, path) => new TypeError(`${placeOf(subject, path)} is ${what}`);
 
 /**
  * @param {string} subject
@@ -75,28 +81,37 @@ const toText = (write) => {
 };
 
 /**
+ * @param {unknown} value
+ * @returns {string} JSON text.
+ */
+const wrapInV8 = (value) => {
+  const bytes = v8.serialize(value);
+  // Proves that the value can be read back.
+  v8.deserialize(bytes);
+  return toText(() => `${PREFIX}"${bytes.toString('base64')}"}`);
+};
+
+/**
  * @param {string} subject Names the value in errors.
  * @param {unknown} value
  * @param {Encoding} encoding
  * @param {(...change: Parameters<Report>) => boolean} [accepts] Whether a change is acceptable.
+ * @param {Visit} [onVisit] Called only in the JSON encoding.
  * @returns {string} JSON text.
  */
-const encode = (subject, value, encoding, accepts) => {
+const encode = (subject, value, encoding, accepts, onVisit) => {
   /** @type {Report} */
   const report = (change, what, path) => {
     if (!accepts?.(change, what, path)) throw unsupported(subject, what, path);
   };
   try {
-    if (encoding === 'json') checkJson(value, report);
+    if (encoding === 'json') checkJson(value, report, onVisit);
     if (encoding === 'json' || checkV8(value, report)) {
       const text = toText(() => JSON.stringify(value));
       if (!text.startsWith(PREFIX)) return text;
       if (encoding === 'json') throw unsupported(subject, 'a reserved key', [KEY]);
     }
-    const bytes = v8.serialize(value);
-    // Proves that the value can be read back.
-    v8.deserialize(bytes);
-    return toText(() => `${PREFIX}"${bytes.toString('base64')}"}`);
+    return wrapInV8(value);
   } catch (cause) {
     if (cause instanceof TooLong) throw unencodable(subject, encoding, cause, subject === 'snapshot' ? USE_PARTS : 'Use smaller values');
     const alternative = encoding === 'json' && v8Accepts(value) ? ", or set encoding: 'v8', which keeps it" : '';
@@ -166,6 +181,8 @@ module.exports = {
   encodeLockCommand,
   encodingOf,
   hasLockMarker,
+  placeOf,
   unencodable,
   unsupported,
+  wrapInV8,
 };

@@ -15,6 +15,11 @@ const { types } = require('node:util');
  * @typedef {(change: 'lost' | 'untyped' | 'converted', what: string, path: Path) => void} Report
  */
 
+/**
+ * Called for each part, after its content. `type` describes a part that is not plain data.
+ * @typedef {(part: unknown, type: string | undefined, path: Path) => void} Visit
+ */
+
 /** Below the depths at which the platform's encoders overflow the default stack. */
 const MAX_DEPTH = { json: 3000, v8: 1000 };
 
@@ -96,24 +101,37 @@ const checkJsonPart = (value, path, report) => {
  * Reports what `JSON.stringify` would change.
  * @param {unknown} root
  * @param {Report} report
+ * @param {Visit} [onVisit]
  */
-const checkJson = (root, report) => {
+const checkJson = (root, report, onVisit) => {
   /** @type {Path} */
   const path = [];
   const ancestors = new Set();
+  /** @type {(string | undefined)[]} The types of the current part and its ancestors, by depth. */
+  const typesByDepth = [];
+  /** @type {Report} */
+  const reportPart = (change, what) => {
+    report(change, what, path);
+    typesByDepth[path.length] ??= what;
+  };
   /** @param {unknown} part */
   const visit = (part) => {
-    const value = checkJsonPart(part, path, report);
-    if (!value) return;
-    if (ancestors.has(value)) return report('lost', 'a circular reference', path);
-    if (path.length >= MAX_DEPTH.json) return report('lost', `nested more than ${MAX_DEPTH.json} levels deep`, path);
-    ancestors.add(value);
-    for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
-      path.push(key);
-      visit(value[key]);
-      path.pop();
+    typesByDepth[path.length] = undefined;
+    const value = checkJsonPart(part, path, reportPart);
+    if (value) {
+      if (ancestors.has(value)) return report('lost', 'a circular reference', path);
+      if (path.length >= MAX_DEPTH.json) return report('lost', `nested more than ${MAX_DEPTH.json} levels deep`, path);
+      ancestors.add(value);
+      for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
+        path.push(key);
+        visit(value[key]);
+        path.pop();
+      }
+      ancestors.delete(value);
     }
-    ancestors.delete(value);
+    // JSON omits a method, so only its object can show whether it was rebuilt.
+    if (typeof part === 'function' && path.length > 0) typesByDepth[path.length - 1] ??= 'an object with a method';
+    else if (part !== undefined) onVisit?.(part, typesByDepth[path.length], path);
   };
   visit(root);
 };

@@ -1,6 +1,7 @@
 'use strict';
 
 const bindContext = require('./context');
+const { findNote } = require('./json-note');
 const { monotonicNow, setImmediate } = require('./timers');
 const spent = require('./turn');
 
@@ -28,6 +29,8 @@ module.exports = class Jobs {
     JSON.parse(text).forEach((job, at) => {
       // A retry needs a fresh copy: the failed attempt may have modified its command.
       if (job.do === 'apply') job.reparse = () => JSON.parse(text)[at];
+      // Parsing drops the note that a snapshot may have.
+      if (job.do === 'restore' || job.do === 'restoreParts') job.note = findNote(text, at);
       this.waiting.push(job);
     });
   }

@@ -103,12 +103,12 @@ class NativeMachine {
     return machine.wrapSnapshot(await this.#snapshots.take());
   }
 
-  /** @param {{ state: unknown, version: number, index: number }} job */
-  async restore({ state, version, index }) {
+  /** @param {{ state: unknown, note: unknown, version: number, index: number }} job */
+  async restore({ state, note, version, index }) {
     await this.lock.beginWrite();
     // After a failure the lock stays taken: the state may be half restored.
     const own = this.#host.machine.unwrapSnapshot(state);
-    if (own !== undefined) await this.#snapshots.restore(own, version, index);
+    if (own !== undefined) await this.#snapshots.restore(own, note, version, index);
     this.#host.restored(index);
     this.lock.endWrite();
     return 'null';
@@ -178,9 +178,9 @@ class NativeMachine {
     return 'null';
   }
 
-  /** @param {{ parts: unknown[] }} job */
-  async restoreParts({ parts }) {
-    await this.#reader?.push(parts);
+  /** @param {{ parts: unknown[], note: unknown }} job */
+  async restoreParts({ parts, note }) {
+    await this.#reader?.push(parts, note);
     return 'null';
   }
 
@@ -258,6 +258,7 @@ class NativeMachine {
     this.lockQueries.close();
     this.#storedIndex.close();
     this.#reader?.close();
+    this.#snapshots.close();
   }
 
   /**

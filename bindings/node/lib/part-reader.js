@@ -23,9 +23,16 @@ class PartReader {
   #changed = new Notifier();
   #lifetime = new Lifetime();
   #restored;
+  /** @type {unknown} The note of the last part. */
+  #note;
+  #check;
 
-  /** @param {(parts: AsyncIterableIterator<unknown>) => unknown} restore Called at once. */
-  constructor(restore) {
+  /**
+   * @param {(parts: AsyncIterableIterator<unknown>) => unknown} restore Called at once.
+   * @param {(note: unknown) => Promise<void>} check Called when `restore` has read all parts.
+   */
+  constructor(restore, check) {
+    this.#check = check;
     this.#restored = this.#run(restore);
     // `push` or `end` reports the failure.
     this.#restored.catch(() => {});
@@ -34,8 +41,10 @@ class PartReader {
   /**
    * Resolves when the parts are consumed.
    * @param {unknown[]} parts
+   * @param {unknown} note
    */
-  async push(parts) {
+  async push(parts, note) {
+    this.#note = note;
     this.#chunk = parts;
     this.#changed.notify();
     await this.#changed.until(() => !this.#chunk || this.#hasSettled);
@@ -43,10 +52,11 @@ class PartReader {
   }
 
   /** Resolves when the state is restored. */
-  end() {
+  async end() {
     this.#hasLastChunk = true;
     this.#changed.notify();
-    return this.#restored;
+    await this.#restored;
+    await this.#check(this.#note);
   }
 
   /** Fails the iterator, so that the program does not wait for parts that will not come. */

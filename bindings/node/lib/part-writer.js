@@ -14,43 +14,51 @@ const { Lifetime, promised, wait } = require('./wait');
 const CHUNK_LENGTH = 256 << 10;
 
 /**
- * @param {any} source The result of `options.snapshotParts`.
- * @param {(part: unknown) => string} encode
+ * Both functions return JSON text, which has no line break.
+ * @typedef {object} PartEncoder
+ * @property {(part: unknown) => string} encode
+ * @property {(text: string) => string} finish Completes the text of the last part.
  */
-async function* chunksOf(source, encode) {
+
+/**
+ * Each part is held back until the next one shows that it is not the last, so a chunk can be empty.
+ * @param {any} source The result of `options.snapshotParts`.
+ * @param {PartEncoder} encoder
+ */
+async function* chunksOf(source, { encode, finish }) {
   const parts = typeof source === 'function' ? await source() : source;
   // A string is iterable too, but its characters are not meant.
   const isIterable = typeof parts === 'object' && parts !== null && (Symbol.iterator in parts || Symbol.asyncIterator in parts);
   if (!isIterable) throw invalid('the result of options.snapshotParts', 'an iterable, or a function that returns one', parts);
   let lines = '';
-  // Commands wait for the first chunk of a view, so that chunk has only one part.
+  let held = '';
+  // Commands wait for the first chunk of a view, so that chunk ends as soon as one part is read.
   let chunkLength = typeof source === 'function' ? 0 : CHUNK_LENGTH;
   for await (const part of parts) {
-    lines += `${encode(part)}\n`;
+    if (held) lines += `${held}\n`;
+    held = encode(part);
     // The request for the next chunk arrives in a later turn of the event loop.
     if (lines.length < chunkLength && !spent()) continue;
     yield lines;
     lines = '';
     chunkLength = CHUNK_LENGTH;
   }
-  if (lines) yield lines;
+  if (held) yield `${lines}${finish(held)}\n`;
 }
 
 class PartWriter {
   #chunks;
   #hasStarted = false;
-  /** @type {string | undefined} The chunk that `open` has read ahead. */
-  #firstChunk;
   #lifetime = new Lifetime();
 
   /**
    * @param {unknown} source The result of `options.snapshotParts`.
-   * @param {(part: unknown) => string} encode Returns JSON text, which has no line break.
+   * @param {PartEncoder} encoder
    */
-  constructor(source, encode) {
+  constructor(source, encoder) {
     /** Whether commands may run while the parts are read. */
     this.isView = typeof source === 'function';
-    this.#chunks = chunksOf(source, encode);
+    this.#chunks = chunksOf(source, encoder);
   }
 
   /**
@@ -58,14 +66,18 @@ class PartWriter {
    * its view only when it starts would otherwise see a later state.
    */
   async open() {
-    if (this.isView) this.#firstChunk = await this.next();
+    if (this.isView) await this.#read();
   }
 
   /** @returns {Promise<string>} The lines of the next parts, or an empty string after the last. */
   async next() {
-    const firstChunk = this.#firstChunk;
-    this.#firstChunk = undefined;
-    if (firstChunk !== undefined) return firstChunk;
+    let chunk = await this.#read();
+    while (chunk === '') chunk = await this.#read();
+    return chunk ?? '';
+  }
+
+  /** @returns {Promise<string | void>} The next chunk, if there is one. */
+  async #read() {
     const advance = () => {
       this.#hasStarted = true;
       return this.#chunks.next().catch((error) => {
@@ -74,7 +86,7 @@ class PartWriter {
       });
     };
     const { value } = await wait(promised(advance), { lifetime: this.#lifetime });
-    return value ?? '';
+    return value;
   }
 
   /** Fails a pending `next`, and ends the program's iterator. */
