@@ -27,7 +27,9 @@ use crate::{
         synced::Watermark,
     },
     recovery::{
-        self, Recovery, tail_copy,
+        self, Recovery,
+        last_batch::NONE_EXPENDABLE,
+        tail_copy,
         walk::{self, End, Step, Walk},
     },
     snapshot,
@@ -292,7 +294,8 @@ impl<D: Disk> Inspection<D> {
             return Ok(None);
         }
         let watermark = self.watermark.unwrap_or_else(|| Watermark::of(stored));
-        let recovery = recovery::recover(&self.disk, stored, watermark, &self.files)?;
+        let recovery =
+            recovery::recover(&self.disk, stored, watermark, &self.files, NONE_EXPENDABLE)?;
         Ok(Some((stored, recovery)))
     }
 

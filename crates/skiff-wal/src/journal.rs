@@ -382,7 +382,7 @@ fn open_log(
     let stored = identity::read(&disk);
     let opened = match stored {
         Ok(None) if !is_new => Err(missing(layout.root())),
-        _ => Log::open_with(disk.clone(), &lenient, options, allocator()?),
+        _ => Log::open_with(disk.clone(), &lenient, options, allocator()?, record::is_summary),
     };
     match opened {
         Err(error) if error.is_damage() && opening.rejoin => {

@@ -7,8 +7,8 @@
 //! The hard part is classifying an invalid batch. If a power failure interrupted its write, it was
 //! never acknowledged and is dropped. If it was synced, it may have been acknowledged, and dropping
 //! it would lose data. A batch is written only after the previous one is synced. An invalid batch
-//! is therefore a torn tail only if no newer batch follows it and the watermark does not reach it.
-//! The validity of other parts of the same batch proves nothing.
+//! is therefore a torn tail only if no newer batch follows it, the watermark does not reach it, and
+//! an unwritten sector can explain its defect, which [`last_batch`] decides.
 //!
 //! After corruption that is not a torn tail, recovery resumes at the next newer batch, or fails if
 //! there is none. Entries that cannot be recovered form a gap.
@@ -18,6 +18,7 @@
 //! writable, with the help of [`tail_copy`], or leaves the directory [`lost`].
 //! [`remark`] words the warnings about the defects that were found.
 
+pub(crate) mod last_batch;
 pub(crate) mod lost;
 pub(crate) mod open;
 mod remark;
@@ -32,6 +33,7 @@ use skiff_core::Index;
 use skiff_storage::{Recovered, Remark, Standing, StoreError};
 
 use self::{
+    last_batch::{IsExpendable, LastBatch, Remains},
     repair::RepairFiles,
     replay::{Corruption, Inconsistency, Replay},
     walk::{End, Link, Reason, Step, Walk},
@@ -100,14 +102,16 @@ impl Recovery {
 }
 
 /// Reads and verifies the whole log, without changing a file. Gaps are part of the result. Fails if
-/// the log ends before the `watermark`, or if its start or its end cannot be determined.
+/// the log ends before the `watermark` or in a corrupt batch, or if its start or its end cannot be
+/// determined.
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     stored: &IdentityFile,
     watermark: Watermark,
     files: &Files,
+    is_expendable: IsExpendable,
 ) -> Result<Recovery, StoreError> {
-    recover_to(disk, stored, Some(watermark), files)
+    recover_to(disk, stored, Some(watermark), files, is_expendable)
 }
 
 /// Like `recover`. Without a watermark, also accepts a log that has lost its end, so that an
@@ -117,6 +121,7 @@ pub(crate) fn recover_to<D: Disk>(
     stored: &IdentityFile,
     watermark: Option<Watermark>,
     files: &Files,
+    is_expendable: IsExpendable,
 ) -> Result<Recovery, StoreError> {
     let log_files =
         LogFiles { disk, log: stored.log, segments: &files.segments, repairs: &files.repairs };
@@ -124,12 +129,16 @@ pub(crate) fn recover_to<D: Disk>(
     let repairs =
         RepairFiles::load(disk, stored.log, files).map_err(|error| log_files.unreadable(error))?;
     let mut replay = Replay::new(&repairs);
+    let mut remains = Remains::default();
     let place = files::first_batch(&files.segments, first);
     let mut walk = Walk::from(disk, &files.segments, stored.log, place);
     // Each pass replays one stretch of valid batches, and then decides whether the log ends there.
     let (end, last, past_end) = loop {
         let end = walk.visit_all(
-            |batch| replay.apply_batch(batch).map_err(|defect| log_files.inconsistent(defect)),
+            |batch| {
+                remains.observe(batch);
+                replay.apply_batch(batch).map_err(|defect| log_files.inconsistent(defect))
+            },
             |error| log_files.unreadable(error),
         )?;
         let last = replay.last.unwrap_or_default();
@@ -176,6 +185,15 @@ pub(crate) fn recover_to<D: Disk>(
         let synced =
             if is_newer { Watermark { batch: last.number, ..watermark } } else { watermark };
         log_files.check_end(&end, &last, synced, replay.recovered.last.index)?;
+        if let Some(segment) = files.segments.get(&end.place.segment) {
+            let log = stored.log;
+            let batch =
+                LastBatch { disk, log, segment, end: &end, remains: &remains, is_expendable };
+            if batch.is_lost().map_err(|error| log_files.unreadable(error))? {
+                let proof = "but this last batch was written and may have been acknowledged";
+                return Err(log_files.corrupt(&end, replay.recovered.last.index, proof));
+            }
+        }
         replay.recovered.remarks.extend(unread);
         break (end, last, past_end);
     };

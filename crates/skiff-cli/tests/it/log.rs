@@ -99,6 +99,30 @@ fn torn_last_record_is_dropped_and_reported() {
 }
 
 #[test]
+fn flipped_bit_in_the_last_acknowledged_write_stops_the_start() {
+    let written = Written::new();
+    // The node was killed before it could record the write as synced.
+    fs::write(written.dir().join("SYNCED"), &written.synced_before).unwrap();
+    let file = segments(&written.dir()).remove(0);
+    let mut bytes = fs::read(&file).unwrap();
+    let last = bytes.windows(10).position(|window| window == b"two-of-two").unwrap();
+    bytes[last] ^= 1;
+    fs::write(&file, &bytes).unwrap();
+    let (code, text) = written.verify();
+    assert!(code == Some(5) && text.contains("may have been acknowledged"), "{text}");
+
+    let dir = written.dir();
+    let args = ["serve", "--listen", &written.listen, "--data-dir", path(&dir), "--bootstrap"];
+    let start = skiff(&args);
+    let text = output_text(&start);
+    assert!(
+        start.status.code() == Some(5) && text.contains("may have been acknowledged"),
+        "{text}"
+    );
+    assert!(fs::read(&file).unwrap() == bytes, "the refused log has changed");
+}
+
+#[test]
 fn log_dump_shows_corruption_and_the_entries_after_it() {
     let written = Written::new();
     let file = segments(&written.dir()).remove(0);

@@ -374,12 +374,18 @@ fn repair_plan_advises_a_restore_for_a_corrupt_sole_voter() {
 #[test]
 fn torn_write_is_reported_but_is_not_corruption() {
     let kept = Kept::of_cluster(3);
-    let store = kept.open();
+    let mut store = kept.open();
+    let synced_before = fs::read(kept.file("SYNCED")).unwrap();
+    let command = Command::put("long", "x".repeat(600)).encode().unwrap();
+    let long = Entry { payload: Payload::Command(command), ..entry(2, 14) };
+    write(&mut store, Write { entries: vec![long], ..bare(2) });
     // As after `kill -9`, the copy has no marker of a clean shutdown.
     let copy = tempfile::tempdir().unwrap();
     for file in fs::read_dir(kept.dir()).unwrap().map(|file| file.unwrap().path()) {
         fs::copy(&file, copy.path().join(file.file_name().unwrap())).unwrap();
     }
+    // A torn write was never recorded as synced.
+    fs::write(copy.path().join("SYNCED"), synced_before).unwrap();
     drop(store);
     // Preallocated segments contain no batch.
     let last_batch = |file: &PathBuf| {
@@ -389,7 +395,7 @@ fn torn_write_is_reported_but_is_not_corruption() {
     let (file, at) =
         files.filter_map(|file| Some((file.clone(), last_batch(&file)?))).next().unwrap();
     let mut bytes = fs::read(&file).unwrap();
-    bytes[at + 170] ^= 1;
+    bytes[at + 512..at + 1024].fill(0);
     fs::write(&file, bytes).unwrap();
     assert_eq!(look_in_every_way(copy.path()), [SOUND; 7]);
     let plan = output_text(&look(copy.path(), &["repair-plan"]));

@@ -322,6 +322,9 @@ mutants! {
     /// Recovery reports a torn last batch as corruption.
     TornIsDamaged("torn-is-damaged", Script("alone"), "recovery", "torn-and-zeroed-tails",
         "A node refuses to start after a power cut during a write."),
+    /// Recovery drops a corrupt last batch as torn.
+    CorruptIsTorn("corrupt-is-torn", Log, "log", "",
+        "One flipped bit after a crash silently drops an acknowledged entry."),
     /// An entry's checksum is not verified.
     EntryNotChecked("entry-not-checked", Log, "log", "torn-and-zeroed-tails",
         "A flipped bit changes a command."),

@@ -19,6 +19,8 @@ pub(crate) const HEADER: usize = 160;
 const CHECKED_FROM: usize = 12;
 /// The offset of the flags in a header.
 const FLAGS: usize = 28;
+/// The offset of the log ID in a header. The segment number and the batch's offset follow it.
+const ADDRESS: usize = 32;
 const HAS_VOTE: u32 = 1;
 const PAGE_ALIGNED: u32 = 2;
 
@@ -28,6 +30,30 @@ pub(crate) fn alignment(bytes: &[u8]) -> Alignment {
         Some(flags) if u32::from(*flags) & PAGE_ALIGNED != 0 => Alignment::Page,
         _ => Alignment::Sector,
     }
+}
+
+/// Whether `bytes` begin with a header that was written for `place` in `log`, and has changed since.
+pub(crate) fn is_corrupt_header(bytes: &[u8], log: LogId, place: Place) -> bool {
+    let Some(found) = bytes.first_chunk::<HEADER>() else { return false };
+    if BatchHeader::decode(found, log, place).is_ok() {
+        return false;
+    }
+    let mut restored = *found;
+    let mut address = &mut restored[ADDRESS..];
+    address.put_u128_le(log.0);
+    address.put_u64_le(place.segment);
+    address.put_u64_le(place.offset);
+    if restored != *found {
+        // The checksum must confirm the address. A recycled segment's old header names another.
+        return BatchHeader::decode(&restored, log, place).is_ok();
+    }
+    let is_flipped = |bit: usize| {
+        let mut restored = *found;
+        restored[bit / 8] ^= 1 << (bit % 8);
+        BatchHeader::decode(&restored, log, place).is_ok_and(|header| header.length == 0)
+    };
+    // If only zeros follow, a short write has ended within the header, or the batch has no records.
+    bytes[HEADER..].iter().any(|byte| *byte != 0) || (0..8 * HEADER).any(is_flipped)
 }
 
 /// The header of a batch.
@@ -81,7 +107,7 @@ impl BatchHeader {
 
     /// Returns the seed of this batch's checksum chain. It binds the records to the previous batch
     /// and to this write attempt (batch number and boot counter).
-    fn seed(&self) -> u32 {
+    pub(crate) fn seed(&self) -> u32 {
         let seed = crc32c_append(self.chain_in, &self.number.to_le_bytes());
         crc32c_append(seed, &self.boot.to_le_bytes())
     }

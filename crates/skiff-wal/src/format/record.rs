@@ -4,6 +4,8 @@
 //! covers every byte except entry payloads. Each entry has its own checksum, which the chain
 //! covers. Each byte is therefore read once, and an entry can be verified in isolation.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::{crc32c, crc32c_append};
 use skiff_core::{Entry, Index, LogTime, Malformed, Payload, Position, Term};
@@ -15,6 +17,10 @@ use crate::format::location::LogId;
 pub(crate) const HEAD: usize = 12;
 /// Index, term, time, kind and checksum of an entry, before its payload.
 const ENTRY: usize = 32;
+/// The length of an entry's record without its payload. No other record is longer.
+pub(crate) const ENTRY_HEAD: usize = HEAD + ENTRY;
+/// The bytes of a head that hold the chain's value.
+pub(crate) const LINK: Range<usize> = 8..HEAD;
 /// The offset of an entry's checksum, which covers the bytes before it and the payload.
 const ENTRY_CHECKED: usize = 28;
 
@@ -194,6 +200,46 @@ pub(crate) fn decode<'a>(
     }
     *rest = after;
     parse(head[4], body).ok_or("a record is malformed or has an unknown type")
+}
+
+/// Returns the length that the first record of `rest` states for itself, without verifying it.
+pub(crate) fn stated_len(rest: &[u8]) -> usize {
+    body_len(rest).saturating_add(HEAD)
+}
+
+/// Returns the length of the first record of `rest` if its link is valid, and advances `chain`. An
+/// entry's payload is not verified.
+pub(crate) fn linked_len(rest: &[u8], chain: &mut u32) -> Option<usize> {
+    let record = rest.get(..stated_len(rest))?;
+    let end = if record[4] == kind::ENTRY { ENTRY_HEAD } else { record.len() };
+    *chain = link(*chain, record, record.get(HEAD..end)?);
+    (record[LINK] == chain.to_le_bytes()).then_some(record.len())
+}
+
+/// Decodes the record that fills `record`, without verifying it.
+pub(crate) fn guess(record: &[u8]) -> Option<Record<'_>> {
+    let (head, body) = record.split_at_checked(HEAD)?;
+    // Only one type has no body, whatever its corrupt head says. Zeros are padding, not a record.
+    let is_close_marker = body.is_empty() && head != [0; HEAD];
+    parse(if is_close_marker { kind::CLOSED } else { head[4] }, body)
+}
+
+/// Returns the number of the bit in an entry's record whose flip in the payload explains the wrong
+/// checksum, if there is one.
+pub(crate) fn flipped_bit(record: &[u8], seed: u32) -> Option<usize> {
+    /// The polynomial of CRC-32C, lowest bit first.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let stored = record.get(HEAD + ENTRY_CHECKED..)?.try_get_u32_le().ok()?;
+    let difference = stored ^ entry_checksum(seed, &record[HEAD..]);
+    // A CRC is linear, so the effect of a flip depends only on the number of bits after it.
+    let mut effect = 1_u32;
+    for bit in (8 * ENTRY_HEAD..8 * record.len()).rev() {
+        effect = (effect >> 1) ^ if effect & 1 == 1 { POLYNOMIAL } else { 0 };
+        if effect == difference {
+            return Some(bit);
+        }
+    }
+    None
 }
 
 /// Decodes the body of an entry record if its own checksum is valid, ignoring the chain.

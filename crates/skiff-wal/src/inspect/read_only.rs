@@ -61,6 +61,10 @@ impl<D: Disk> Disk for ReadOnlyDisk<D> {
         self.disk.list()
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        self.disk.is_copy_on_write()
+    }
+
     fn open(&self, name: &str) -> io::Result<Self::File> {
         match self.disk.open(name) {
             Ok(file) => Ok(match &self.copy {

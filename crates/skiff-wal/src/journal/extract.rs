@@ -24,6 +24,7 @@ use super::{
     lock, origin,
     reading::Logs,
     record::Phase,
+    record::is_summary,
     replay::replay,
     store, stored_groups,
     writer::Change,
@@ -77,11 +78,11 @@ impl Inspection {
         let watermark = Watermark::read(&disk, &stored, format)?;
         let files = Files::find(&disk)?;
         let mut lost_end = None;
-        let recovery = match recover(&disk, &stored, watermark, &files) {
+        let recovery = match recover(&disk, &stored, watermark, &files, is_summary) {
             // Without the watermark, recovery accepts a journal that ends too early.
             Err(error) if error.is_damage() => {
                 lost_end = Some(error);
-                recover_to(&disk, &stored, None, &files)?
+                recover_to(&disk, &stored, None, &files, is_summary)?
             }
             recovery => recovery?,
         };

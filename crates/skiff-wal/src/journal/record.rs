@@ -193,3 +193,9 @@ fn put_position(out: &mut Vec<u8>, position: Position) {
 fn position(from: &mut impl Buf) -> Option<Position> {
     Some(Position::new(from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?))
 }
+
+/// Whether an encoded record is a summary. A summary only repeats earlier records, so recovery may
+/// drop a corrupt last batch that holds nothing else.
+pub(super) fn is_summary(record: &[u8]) -> bool {
+    record.first() == Some(&SUMMARY)
+}

@@ -11,15 +11,16 @@ use skiff_storage::{Opening, Standing, StoreError};
 use super::{
     lock,
     reclaim::Reclaimer,
-    record::{Phase, Record, State},
+    record::{Phase, Record, State, is_summary},
     writer::{Change, Writer},
 };
 use crate::{
     Log, LogId, Options,
     disk::{
         Disk, DiskFile,
-        sim::{CrashOutcome, PAGE, SimDisk},
+        sim::{CrashOutcome, PAGE, SECTOR, SimDisk},
     },
+    write::allocator::OnDemand,
 };
 
 const GROUPS: u64 = 5;
@@ -65,7 +66,9 @@ impl Harness {
         model: &Model,
     ) -> Result<Self, StoreError> {
         let options = Options { segment_size, fresh_log: LogId(7) };
-        let opened = Log::open(disk.clone(), &Opening::default(), options)?;
+        let allocator = Box::new(OnDemand::new(disk.clone()));
+        let opened =
+            Log::open_with(disk.clone(), &Opening::default(), options, allocator, is_summary)?;
         let rng = fastrand::Rng::with_seed(seed);
         let writer = Writer::open(opened.log, &opened.recovered)?;
         let acknowledged = model.clone();
@@ -236,6 +239,70 @@ fn a_power_cut_at_any_point_keeps_every_acknowledged_write() {
             }
         }
     }
+}
+
+#[test]
+fn a_torn_flush_never_counts_as_corrupt() {
+    for seed in seeds(2) {
+        for point in 0.. {
+            let disk = SimDisk::new();
+            let mut harness = Harness::open(&disk, seed, &Model::new()).unwrap();
+            disk.halt_after(point);
+            if harness.flushes(40).is_ok() {
+                assert!(harness.writer.log.tail.base.index > Index::ZERO, "no space was reclaimed");
+                break;
+            }
+            let tears = if disk.unsynced().is_empty() { 0 } else { 4 };
+            for _ in 0..tears {
+                let disk = disk.fork();
+                disk.crash(|unsynced| unsynced.tear(SECTOR, |_| harness.rng.u8(..4) > 0));
+                let opened = Harness::open(&disk, seed, &Model::new());
+                let found =
+                    opened.unwrap_or_else(|error| panic!("{seed}, {point}: {error}")).model();
+                for group in 1..=GROUPS {
+                    let allowed = [harness.acknowledged.get(&group), harness.attempted.get(&group)];
+                    assert!(allowed.contains(&found.get(&group)), "seed {seed}, point {point}");
+                }
+            }
+        }
+    }
+}
+
+/// Opens the journal once for each of many flipped bits in the batch that `write` adds.
+fn open_with_flips(write: fn(&mut Harness), check: fn(Result<Harness, StoreError>, &Model)) {
+    for flushes in [3, 60] {
+        let disk = SimDisk::new();
+        let mut harness = Harness::open(&disk, 1, &Model::new()).unwrap();
+        harness.flushes(flushes).unwrap();
+        write(&mut harness);
+        let name = crate::format::segment::name(harness.writer.log.current.number);
+        let content = disk.content(&name).unwrap();
+        let written = &content[..usize::try_from(harness.writer.log.offset).unwrap()];
+        let start =
+            PAGE * written.chunks(PAGE).rposition(|it| it.starts_with(b"SKIFFBAT")).unwrap();
+        let length = u32::from_le_bytes(*content[start + 12..].first_chunk().unwrap());
+        let start = start as u64;
+        // The first bytes have the header and the types, and are all tried.
+        for at in (0..160 + u64::from(length)).filter(|at| *at < 210 || at % 13 == 0) {
+            let disk = disk.fork();
+            assert!(disk.flip_bit(&name, start + at, 1));
+            check(Harness::open(&disk, 0, &Model::new()), &harness.acknowledged);
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_last_flush_is_corruption() {
+    let write = |harness: &mut Harness| {
+        let change = harness.change(1);
+        harness.commit(vec![(1, change)]).unwrap();
+    };
+    open_with_flips(write, |opened, _| assert!(opened.is_err_and(|error| error.is_damage())));
+}
+
+#[test]
+fn a_flipped_bit_in_the_seal_is_harmless() {
+    open_with_flips(|_| {}, |opened, model| assert_eq!(&opened.unwrap().model(), model));
 }
 
 #[test]

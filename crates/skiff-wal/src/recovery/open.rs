@@ -41,7 +41,9 @@ use crate::{
     inspect::ReadOnlyDisk,
     read::reader::{Shared, Visible},
     recovery::{
-        self, Recovery, repair,
+        self, Recovery,
+        last_batch::{IsExpendable, NONE_EXPENDABLE},
+        repair,
         tail_copy::{self, TailCopy},
     },
     snapshot::Snapshots,
@@ -74,7 +76,7 @@ impl<D: Disk> Log<D> {
     /// lost synced data. The data is unchanged in these cases.
     pub fn open(disk: D, opening: &Opening, options: Options) -> Result<Opened<D>, StoreError> {
         let allocator = Box::new(OnDemand::new(disk.clone()));
-        Self::open_with(disk, opening, options, allocator)
+        Self::open_with(disk, opening, options, allocator, NONE_EXPENDABLE)
     }
 
     /// Like `open`, with the given allocator. Locks the directory, and chooses between resuming a
@@ -84,6 +86,7 @@ impl<D: Disk> Log<D> {
         opening: &Opening,
         options: Options,
         allocator: Box<dyn Allocator<D>>,
+        is_expendable: IsExpendable,
     ) -> Result<Opened<D>, StoreError> {
         let setup =
             Setup { directory: Arc::new(Directory::lock(disk.clone())?), options, allocator };
@@ -121,7 +124,7 @@ impl<D: Disk> Log<D> {
         }
         let mut opened = match stored {
             Some(stored) if stored.identity.boot > 0 => {
-                reopen(setup, opening, &stored, format, &view, &files)
+                reopen(setup, opening, &stored, format, &view, &files, is_expendable)
             }
             // Creation writes IDENTITY first, so no crash leaves this state. A new log here would
             // hide the loss of a member's votes and entries.
@@ -245,6 +248,7 @@ fn reopen<D: Disk>(
     format: u32,
     view: &ReadOnlyDisk<D>,
     files: &Files,
+    is_expendable: IsExpendable,
 ) -> Result<Opened<D>, StoreError> {
     let disk = setup.directory.disk().clone();
     // This checks the names of the cluster and the node, and increments the boot counter.
@@ -259,7 +263,7 @@ fn reopen<D: Disk>(
     }
     // The higher of the watermarks in IDENTITY and SYNCED. Format 1 has no SYNCED.
     let watermark = Watermark::read(view, stored, format)?;
-    let recovery = recovery::recover(view, stored, watermark, files)?;
+    let recovery = recovery::recover(view, stored, watermark, files, is_expendable)?;
     // A gap is a range of corrupt entries. Under the other policy the log opens with its gaps, and
     // the node fetches those entries from its peers.
     if opening.on_lost_data == OnLostData::Refuse {
@@ -496,7 +500,8 @@ impl<D: Disk> Log<D> {
         let disk = self.directory.disk();
         let files = Files::find(disk)?;
         let stored = self.directory.stored();
-        let recovery = recovery::recover(disk, &stored, Watermark::of(&stored), &files)?;
+        let recovery =
+            recovery::recover(disk, &stored, Watermark::of(&stored), &files, NONE_EXPENDABLE)?;
         let Recovery { mut recovered, tail, extents, segments, needs_time, starts, .. } = recovery;
         let mut visible = self.shared.write();
         visible.span = tail.span();

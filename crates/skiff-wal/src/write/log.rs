@@ -206,7 +206,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Closes the log with a marker that shows that all of it was synced. Dropping the log instead
-    /// loses nothing, but corruption of its last batch may then be mistaken for a torn write.
+    /// loses nothing, but a lost sector of its last batch may then be mistaken for a torn write.
     pub fn close(mut self) {
         if self.directory.check().is_err() {
             return;

@@ -31,6 +31,7 @@ use crate::{
     feed::FeedFiles,
     format::location::LogId,
     read::reader::Reader,
+    recovery::last_batch::NONE_EXPENDABLE,
     recovery::lost::Lost,
     write::{
         allocator::Preallocator,
@@ -79,7 +80,8 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
             let shared = start_space.clone();
             let allocator =
                 Box::new(Preallocator::preceded_by(disk.clone(), move || shared.keep())?);
-            let opened = Log::open_with(disk.clone(), opening, options, allocator)?;
+            let opened =
+                Log::open_with(disk.clone(), opening, options, allocator, NONE_EXPENDABLE)?;
             start_space.keep();
             Ok(opened)
         });

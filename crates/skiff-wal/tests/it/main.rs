@@ -21,6 +21,7 @@ mod gaps_with_faults;
 mod group_commit;
 mod held_files;
 mod large_snapshots;
+mod last_batch;
 mod lost;
 mod model;
 mod pages;

@@ -161,15 +161,16 @@ fn survey_reports_a_torn_write_with_its_record_count() {
     let disk = SimDisk::new();
     let mut opened = open(&disk, LARGE);
     put(&mut opened.log, append(1, 1, 4));
-    put(&mut opened.log, append(1, 4, 8));
+    put(&mut opened.log, append(1, 4, 12));
     drop(opened);
     disk.kill();
-    flip_entry(&disk, 1, 6);
+    let last = batches(&disk).pop().unwrap();
+    assert!(disk.zero_sector(&segment(1), last.offset + 512));
     let inspection = Inspection::of(disk.clone()).unwrap();
     assert_eq!(inspection.examine().unwrap().last, Position::new(1, 3));
     let survey = inspection.survey();
     let torn = survey.torn().unwrap();
-    assert_eq!((torn.records, torn.after), (4, Position::new(1, 3)));
+    assert_eq!((torn.records, torn.after), (8, Position::new(1, 3)));
     // A torn write was never acknowledged, so its entries are not part of the log.
     assert_eq!(summary(&disk), ["1/t1", "2/t1", "3/t1"]);
 }

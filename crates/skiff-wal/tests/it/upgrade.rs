@@ -60,6 +60,15 @@ fn old_log(sectors: u64, entries: u64, is_closed: bool) -> SimDisk {
     to_format_1(&disk)
 }
 
+/// Like `old_log`, but the last batch is torn: only the first of its two sectors was written.
+fn torn_old_log(entries: u64) -> SimDisk {
+    let disk = SimDisk::new();
+    let mut opened = open(&disk, 40 * PAGE as u64);
+    (1..entries).for_each(|index| put(&mut opened.log, append(1, index, index + 1)));
+    put(&mut opened.log, Write { entries: vec![entry(1, entries, 600)], ..append(1, 0, 0) });
+    to_format_1(&disk)
+}
+
 fn assert_upgrades(old: &SimDisk, entries: u64) {
     let model = Model::default().after(&append(1, 1, entries + 1));
     let work = |disk: &SimDisk| drop(try_open(disk, TINY));
@@ -130,10 +139,21 @@ fn the_upgrade_survives_a_power_cut_that_leaves_the_last_page_unreadable() {
 
 #[test]
 fn a_torn_batch_of_format_1_is_skipped() {
+    for entries in [3, 7] {
+        assert_upgrades(&torn_old_log(entries), entries - 1);
+    }
+    // Only the second sector was written.
+    let old = old_log(40, 2, false);
+    flip(&old, &segment(1), 5 * SECTOR + 20);
+    assert_upgrades(&old, 2);
+}
+
+#[test]
+fn a_corrupt_last_batch_of_format_1_is_refused() {
     for (entries, byte) in [(3, 20), (3, 200), (7, 200)] {
         let old = old_log(40, entries, false);
         assert!(old.flip_bit(&segment(1), (entries + 1) * SECTOR as u64 + byte, 0));
-        assert_upgrades(&old, entries - 1);
+        assert!(matches!(try_open(&old, TINY), Err(StoreError::Corrupt { .. })));
     }
 }
 
@@ -153,9 +173,8 @@ fn an_empty_last_segment_of_format_1_is_continued_and_compacted() {
 
 #[test]
 fn the_upgrade_does_not_skip_corruption_in_the_last_page() {
-    let old = old_log(40, 3, false);
+    let old = torn_old_log(3);
     flip(&old, &segment(1), 3 * SECTOR + 20);
-    flip(&old, &segment(1), 4 * SECTOR + 200);
     for _ in 0..2 {
         let holes = try_open_with_gaps(&old, TINY).unwrap().recovered.holes;
         assert_eq!(holes.iter().map(|gap| gap.first).collect::<Vec<_>>(), [Index(2)]);

@@ -19,10 +19,11 @@ use super::{model::Model, open, open_with};
 pub(crate) type Scenario = fn() -> Result<(), String>;
 
 /// All scenarios, with their names.
-pub(crate) const SCENARIOS: [(&str, Scenario); 6] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 7] = [
     ("disk full during a write", disk_full),
     ("a copy-on-write disk full during a write", overwrite_refused),
     ("corruption of previously recovered data", corruption_after_recovery),
+    ("corruption of the last batch", corruption_of_last_batch),
     ("corruption before a torn tail", corruption_before_torn_tail),
     ("truncation within a corrupt range", truncation_in_corrupt_range),
     ("a partial repair of replaced entries", partly_repaired),
@@ -166,6 +167,25 @@ fn corruption_after_recovery() -> Result<(), String> {
                     ));
                 }
             }
+        }
+    }
+    Ok(())
+}
+
+/// Flips a bit in the last batch, before anything else records that the batch was synced.
+fn corruption_of_last_batch() -> Result<(), String> {
+    let (disk, mut opened, mut model) = log_with(1, LARGE_SEGMENT)?;
+    let intact = disk.content(FIRST_SEGMENT).unwrap_or_default();
+    let write = model.append(2, ENTRY_BYTES);
+    apply_write(&mut opened, &mut model, write)?;
+    let start = first_difference(&disk, &intact).ok_or("nothing was written")?;
+    drop(opened);
+    disk.kill();
+    for at in (start..start + 2 * ENTRY_BYTES).step_by(23) {
+        let corrupt_disk = disk.fork();
+        flip_bit(&corrupt_disk, at);
+        if open(&corrupt_disk, LARGE_SEGMENT).is_ok() {
+            return Err(format!("byte {at} was flipped, and recovery accepted the log"));
         }
     }
     Ok(())
