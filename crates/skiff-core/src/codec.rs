@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
 use crate::{
-    entry::Payload,
+    entry::{Payload, Secret},
     membership::{Membership, Node},
     types::NodeId,
 };
@@ -26,6 +26,7 @@ const COMMAND: u32 = 1;
 const MEMBERSHIP: u32 = 2;
 const SESSION: u32 = 3;
 const DIGEST: u32 = 4;
+const SECRET: u32 = 5;
 
 /// Membership field: pairs of learner ID and ID of the voter it replaces (zero for none).
 const PROMOTIONS: u32 = 1;
@@ -50,6 +51,7 @@ impl Payload {
             Self::Membership(_) => MEMBERSHIP,
             Self::Session(_) => SESSION,
             Self::Digest => DIGEST,
+            Self::Secret(_) => SECRET,
             Self::Unknown { kind, .. } => *kind,
         }
     }
@@ -63,6 +65,7 @@ impl Payload {
                 bytes.clone()
             }
             Self::Membership(membership) => membership.encode().into(),
+            Self::Secret(secret) => Bytes::copy_from_slice(&secret.0),
         }
     }
 
@@ -79,6 +82,10 @@ impl Payload {
             COMMAND => Ok(Self::Command(body)),
             MEMBERSHIP => Ok(Self::Membership(Box::new(Membership::decode(&body)?))),
             SESSION => Ok(Self::Session(body)),
+            SECRET => {
+                let bytes = body[..].try_into().map_err(|_| Malformed { what: "secret entry" })?;
+                Ok(Self::Secret(Secret(bytes)))
+            }
             kind => Ok(Self::Unknown { kind, body }),
         }
     }

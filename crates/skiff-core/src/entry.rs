@@ -1,6 +1,7 @@
 //! Log entries.
 
 use alloc::boxed::Box;
+use core::fmt;
 
 use bytes::Bytes;
 
@@ -35,6 +36,8 @@ pub enum Payload {
     Session(Bytes),
     /// Asks all members to compare digests of their state machines at this index.
     Digest,
+    /// A no-op that carries its leader's [secret](crate::Raft::set_secret).
+    Secret(Secret),
     /// An entry of a kind unknown to this version. It is stored and replicated unchanged. The node
     /// stops before applying it, because skipping it would make replicas diverge.
     Unknown {
@@ -43,6 +46,16 @@ pub enum Payload {
         /// The encoded body.
         body: Bytes,
     },
+}
+
+/// Random bytes that only the members may know. `Debug` does not show them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Secret(pub [u8; 16]);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Secret").finish_non_exhaustive()
+    }
 }
 
 impl Clone for Entry {
@@ -86,6 +99,7 @@ impl Payload {
                 bytes.len()
             }
             Self::Membership(membership) => membership.size(),
+            Self::Secret(secret) => secret.0.len(),
         }
     }
 }

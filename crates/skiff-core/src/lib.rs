@@ -44,7 +44,7 @@ mod types;
 pub use change::Change;
 pub use codec::Malformed;
 pub use config::{Config, Options, Recovered};
-pub use entry::{Entry, Payload};
+pub use entry::{Entry, Payload, Secret};
 pub use error::{ConfigError, Fatal, LoadError, Reject, StartError, TransferFailure};
 pub use input::{Fault, Input};
 pub use lease::Lease;

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, sync::Arc};
 use crate::{
     apply::ApplyQueue,
     config::{Config, Options},
-    entry::{Entry, Payload},
+    entry::{Entry, Payload, Secret},
     error::Fatal,
     lease::Leasing,
     loads::Loads,
@@ -73,11 +73,26 @@ pub(crate) struct Local {
     pub(crate) may_replace: Option<BTreeSet<NodeId>>,
     /// See [`Raft::defer_own_replacement`](crate::Raft::defer_own_replacement).
     pub(crate) defers_own_replacement: bool,
+    /// See [`Raft::set_secret`](crate::Raft::set_secret).
+    pub(crate) secret: Option<OwnSecret>,
+}
+
+/// This node's secret, and the feature level from which the log may contain it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OwnSecret {
+    pub(crate) secret: Secret,
+    pub(crate) level: u32,
 }
 
 impl Local {
     pub(crate) const fn id(&self) -> NodeId {
         self.config.id
+    }
+
+    /// The entry with this node's secret, if the feature level in use permits it.
+    pub(crate) fn secret_entry(&self) -> Option<Payload> {
+        let own = self.secret.filter(|own| self.membership().level >= own.level)?;
+        Some(Payload::Secret(own.secret))
     }
 
     pub(crate) fn membership(&self) -> &Arc<Membership> {

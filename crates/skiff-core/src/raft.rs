@@ -28,11 +28,11 @@ use self::{compaction::SnapshotPoint, invariants::PreviousState};
 use crate::{
     apply::ApplyQueue,
     config::{Config, Recovered},
-    entry::Entry,
+    entry::{Entry, Secret},
     error::{Fatal, LoadError, Reject, StartError, TransferFailure},
     input::{Fault, Input},
     loads::{Loads, Purpose},
-    local::Local,
+    local::{Local, OwnSecret},
     log::Log,
     membership::Membership,
     membership_history::MembershipHistory,
@@ -110,6 +110,7 @@ impl Raft {
             promotable: None,
             may_replace: None,
             defers_own_replacement: false,
+            secret: None,
         };
         let role = Role::Follower(Follower::new(&mut local, None));
         local.outbox.event(Event::State(StateName::Follower));
@@ -121,6 +122,13 @@ impl Raft {
     /// instead. An isolated commit is not delayed. Default: 0.
     pub const fn set_commit_interval(&mut self, nanos: u64) {
         self.local.commit_interval = nanos;
+    }
+
+    /// Makes a leader append `secret` directly after the membership that raises the feature level
+    /// in use to `level`. From that level on, the secret also replaces the no-op that starts a term.
+    /// So with [`Options::noop`](crate::Options), a secret precedes every command of that level.
+    pub const fn set_secret(&mut self, secret: Secret, level: u32) {
+        self.local.secret = Some(OwnSecret { secret, level });
     }
 
     /// Lets a busy leader's entries replace its heartbeats and commit notices.

@@ -28,7 +28,7 @@ use std::{
 use skiff_replica::{
     Admission, Input, InstanceId, Lineage, Notice, Opened, Outcome, Refused, Replica, Settings,
     Standing, Start, Term,
-    core::{Membership, Node, NodeId},
+    core::{Membership, Node, NodeId, Secret},
     storage::{MemoryPersistence, OnLostData, Opening, Persistence, Store, StoreError, Successor},
     transport::{Accepted, Local, MemoryNetwork, MemoryTransport, Transport},
 };
@@ -295,7 +295,8 @@ impl Startup {
     fn settings(&self) -> Result<Settings, StartError> {
         let options = &self.options;
         let new = self.machine.machine_type.settings;
-        let mut settings = new(core_config(options)?, random_u64()?, random_u128()?);
+        let secret = Secret(random_u128()?.to_le_bytes());
+        let mut settings = new(core_config(options)?, random_u64()?, random_u128()?, secret);
         settings.machine.version = self.machine.machine_type.version;
         settings.version_flags = self.machine.machine_type.version_flags;
         settings.local_commands_checked = self.machine.machine_type.encode_checks;

@@ -6,7 +6,7 @@ use std::{
     time::Instant as Clock,
 };
 
-use skiff_core::{Config, NodeId};
+use skiff_core::{Config, NodeId, Secret};
 use skiff_replica::{
     Applier, At, Encoded, Input, Instant, Job, LinkId, LocalRequest, Replica, Settings, Start,
     State, StateMachine, Token,
@@ -50,7 +50,8 @@ impl Cluster {
     fn new(count: usize) -> Self {
         let node = |at: usize| {
             let id = NodeId(at as u128 + 1);
-            let mut settings = Settings::new::<Counter>(Config::new(id), at as u64, 7);
+            let mut settings =
+                Settings::new::<Counter>(Config::new(id), at as u64, 7, Secret([7; 16]));
             settings.address = at.to_string();
             settings.core.seed = at as u64;
             let identity = Identity {
@@ -61,8 +62,9 @@ impl Cluster {
                 ..Identity::default()
             };
             let start = Start { identity, ..Start::default() };
-            let replica =
+            let mut replica =
                 Replica::new(Instant(1), settings, start).expect("the defaults are valid");
+            replica.notify(Instant(1), skiff_replica::Notice::FeedHolds(Vec::new()));
             let applier = Applier::new(Counter::default());
             Node { replica, applier, responses: Vec::new(), tokens: 0, answered: 0 }
         };

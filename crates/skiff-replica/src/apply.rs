@@ -32,7 +32,8 @@ pub(crate) use self::{
     retention::Retention, tally::Difference, timer::Timer,
 };
 use crate::{
-    context::Context, error::ReplicaError, local::Local, machine::ApplyError, types::MachineError,
+    context::Context, error::ReplicaError, level::SECRET, local::Local, machine::ApplyError,
+    types::MachineError,
 };
 
 #[derive(Debug)]
@@ -70,6 +71,7 @@ impl Member {
         raft.set_commit_interval(local.settings.commit_interval);
         raft.set_piggybacking(local.settings.sleep);
         raft.enable_nominations();
+        raft.set_secret(local.settings.secret, SECRET);
         // No learner has reported its applied index yet.
         raft.restrict_replacements(std::collections::BTreeSet::new());
         if let Some(drift_ppm) = local.settings.lease_drift_ppm {

@@ -6,10 +6,10 @@
 //!   handshake rejects any other, so no message needs to be withheld from a connected node.
 //! - A member's *recorded* level is in the membership. The leader updates it when the member
 //!   connects, so an absent member keeps the level of the release that it last ran.
-//! - The level *in use* is in the membership too. The leader raises it when an entry first needs
-//!   that, and only once every recorded level allows it. It is stored data: it decides how a log is
-//!   retained and applied, and makes an older program refuse the data. It is often far below the
-//!   nodes' own level, which is why the constants below remain.
+//! - The level *in use* is in the membership too. The leader raises it to [`SECRET`] as soon as every
+//!   recorded level allows that, and to a lower level when an entry first needs it. It is stored
+//!   data: it decides how a log is retained and applied, and makes an older program refuse the data.
+//!   Until an upgrade ends it may be far below the nodes' own level, so the constants below remain.
 
 use crate::sessions::Rejections;
 
@@ -24,11 +24,14 @@ use crate::sessions::Rejections;
 /// | 5 | feed holds; sharing the log time |
 /// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT); rare hellos in busy groups |
 /// | 7 | the comparison of [rejections](crate::StateMachine::IS_REJECTION); digests by time; the second rules of `skiff-sqlite` |
-pub const FEATURE_LEVEL: u32 = 7;
+/// | 8 | secret entries, the first of which starts unpredictable [random numbers](crate::At::random) and the third rules of `skiff-sqlite` |
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// The lowest feature level of a node that this release works with: that of Skiff 0.1.3.
 pub const MIN_PEER_LEVEL: u32 = 7;
 
+/// From this level in use on, the log and the session table may have a secret.
+pub(crate) const SECRET: u32 = 8;
 /// From this level in use on, the log and the session table may have a record of rejections.
 pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
 /// From this level in use on, the log may contain environment entries.

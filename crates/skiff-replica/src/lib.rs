@@ -73,8 +73,8 @@ pub use notice::Notice;
 pub use policy::Admission;
 pub use replica::Replica;
 pub use sessions::{
-    Environment, FeedHold, HoldChange, Limits, RESTART_REJECTIONS, SessionEntry, SessionId,
-    Sessions,
+    ClusterSecret, Environment, FeedHold, HoldChange, Limits, RESTART_REJECTIONS, SessionEntry,
+    SessionId, Sessions,
 };
 pub use settings::{
     CommandCheck, CommandClass, MachineFormat, MarkSettings, Settings, SnapshotSettings,

@@ -29,10 +29,13 @@ pub use emit::{Emitted, Emitter};
 pub use encoded::{Encoded, Raw};
 pub use erased::ErasedApplier;
 pub use results::{MachineResults, MigrationOutcome, ResultsKey};
-use skiff_core::{Index, LogTime, Position, Term};
+use siphasher::sip::SipHasher24;
+use skiff_core::{Index, LogTime, Position, Secret, Term};
 use skiff_storage::InstanceId;
 pub use snapshots::{CommitReader, DeferredDigest, DigestJob, SnapshotWriter, Snapshots};
 pub use stateless::Stateless;
+
+use crate::sessions::ClusterSecret;
 
 /// A deterministic, replicated state machine (`applyLog` in the 2014 API).
 ///
@@ -230,16 +233,38 @@ pub struct At {
     /// The log time in nanoseconds. It is monotonic, never runs ahead of real time, and pauses
     /// while there is no leader.
     pub time: LogTime,
-    /// A pseudorandom number that differs for each command.
+    /// A random number that differs for each command. It is a keyed hash of the cluster's secret,
+    /// so it cannot be predicted from the status or from the numbers of other commands.
     pub random: u64,
 }
 
 impl At {
-    /// The context of the entry at `position`.
+    /// The context of the entry at `position`, in a cluster without a secret, as in a test.
     #[inline]
     #[must_use]
     pub fn new(instance: InstanceId, position: Position, time: LogTime) -> Self {
-        Self { index: position.index, term: position.term, time, random: mix(instance, position) }
+        Self::in_cluster(instance, None, position, time)
+    }
+
+    /// The context of the entry at `position`, which may precede the entry of the `secret`.
+    /// Internal; not a stable API.
+    // Once this is inlined, the compiler drops the hash for a state machine that ignores `random`.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn in_cluster(
+        instance: InstanceId,
+        secret: Option<&ClusterSecret>,
+        position: Position,
+        time: LogTime,
+    ) -> Self {
+        let random = match secret {
+            Some(cluster) if cluster.since < position.index => {
+                keyed_hash(&cluster.secret, instance, position)
+            }
+            _ => mix(instance, position),
+        };
+        Self { index: position.index, term: position.term, time, random }
     }
 
     /// A number that is higher for each later command, also across a restore or a recovery, which
@@ -251,7 +276,18 @@ impl At {
     }
 }
 
-/// Derives a pseudorandom number from replicated values, with two MurmurHash3 finalizer rounds.
+/// SipHash-2-4 of a command's position. Stored states depend on it, so it must never change.
+#[inline(always)]
+fn keyed_hash(secret: &Secret, instance: InstanceId, position: Position) -> u64 {
+    // A restored cluster has its backup's secret, but a new family (see `lineage`). A recovered
+    // one keeps the family, because it applies the old log again.
+    let [low, high] = halves(instance.0);
+    let message = [position.index.0, position.term.0 ^ low ^ high].map(u64::to_le_bytes);
+    let [key_low, key_high] = halves(u128::from_le_bytes(secret.0));
+    SipHasher24::new_with_keys(key_low, key_high).hash(message.as_flattened())
+}
+
+/// The number of a command that precedes the secret: two MurmurHash3 finalizer rounds.
 #[inline]
 fn mix(instance: InstanceId, position: Position) -> u64 {
     let [low, high] = halves(instance.0);

@@ -21,7 +21,8 @@ use std::{collections::BTreeSet, mem, sync::Arc};
 use skiff_core::{Change, Membership, Node, NodeId, Raft};
 
 use crate::{
-    context::Context, event::Event, local::Local, peers::addresses, status::Waiting, types::LinkId,
+    context::Context, event::Event, level::SECRET, local::Local, peers::addresses,
+    requests::validation::raise_feature_level, status::Waiting, types::LinkId,
 };
 
 /// The memberships last seen in the core, kept to detect changes.
@@ -84,7 +85,8 @@ fn emit_changes(before: &Membership, after: &Membership, local: &mut Local) {
     }
 }
 
-/// On the leader, records one member's new address or version in the membership.
+/// On the leader, records one member's new address or version in the membership. Once all are
+/// recorded, it raises the feature level to that of the secret, which the core then appends.
 pub(crate) fn record_member_updates(raft: &mut Raft, cx: &Context) {
     let local = &cx.local;
     let peers = cx.links().peers().map(|(_, peer)| peer).filter(|peer| peer.is_member());
@@ -100,6 +102,8 @@ pub(crate) fn record_member_updates(raft: &mut Raft, cx: &Context) {
     });
     if let Some(change) = update {
         local.propose_change(raft, change);
+    } else if raft.is_leader() && raft.membership().level < SECRET {
+        raise_feature_level(SECRET, raft, local);
     }
 }
 

@@ -15,17 +15,19 @@ mod environment;
 mod holds;
 mod proposal;
 mod rejections;
+mod secret;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use skiff_core::{Entry, Index, LogTime};
+use skiff_core::{Entry, Index, LogTime, Secret};
 
 pub use self::{
     environment::Environment,
     holds::{FeedHold, HoldChange},
     proposal::{Limits, SessionEntry},
     rejections::RESTART_REJECTIONS,
+    secret::ClusterSecret,
 };
 use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
 pub(crate) use self::{proposal::Proposal, rejections::Rejections};
@@ -72,6 +74,7 @@ pub struct Sessions {
     holds: Holds,
     /// `None` until a record starts, and for a state machine that recognises no rejections.
     rejections: Option<Rejections>,
+    secret: Option<ClusterSecret>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,6 +131,19 @@ impl Sessions {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The cluster's secret. The rules of feature level 8 apply to the entries that follow a table
+    /// with a secret, and to no others.
+    #[inline]
+    #[must_use]
+    pub const fn secret(&self) -> Option<&ClusterSecret> {
+        self.secret.as_ref()
+    }
+
+    /// Applies the secret entry at `index`, which has no effect unless it is the first.
+    pub(crate) fn offer_secret(&mut self, index: Index, secret: Secret) {
+        self.secret.get_or_insert(ClusterSecret { since: index, secret });
     }
 
     pub(crate) const fn rejections(&self) -> Option<&Rejections> {

@@ -7,7 +7,7 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use skiff_core::{Config, NodeId};
+use skiff_core::{Config, NodeId, Secret};
 use skiff_storage::Successor;
 
 use crate::{
@@ -44,6 +44,8 @@ pub struct Settings {
     pub nonce: u64,
     /// A random number for the instance ID, used if this node bootstraps a cluster.
     pub instance_seed: u128,
+    /// Becomes the cluster's secret, if the cluster has none when this node leads.
+    pub secret: Secret,
     /// The node's own feature level: [`FEATURE_LEVEL`], unless a test stands in for another release.
     pub feature_level: u32,
     /// The lowest feature level of a peer: [`MIN_PEER_LEVEL`], except in such a test.
@@ -203,9 +205,15 @@ impl SnapshotSettings {
 }
 
 impl Settings {
-    /// The defaults for state machine `M`. Draw a new `nonce` and `instance_seed` for each start.
+    /// The defaults for state machine `M`. Draw a new `nonce`, `instance_seed` and `secret` for
+    /// each start. The first two are public, so the secret must not follow from them.
     #[must_use]
-    pub fn new<M: Snapshots>(core: Config, nonce: u64, instance_seed: u128) -> Self {
+    pub fn new<M: Snapshots>(
+        core: Config,
+        nonce: u64,
+        instance_seed: u128,
+        secret: Secret,
+    ) -> Self {
         Self {
             core,
             address: String::new(),
@@ -217,6 +225,7 @@ impl Settings {
             adopt_state: false,
             nonce,
             instance_seed,
+            secret,
             feature_level: FEATURE_LEVEL,
             min_peer_level: MIN_PEER_LEVEL,
             fresh_node: NodeId(instance_seed.rotate_left(64)),

@@ -4,7 +4,7 @@ use std::iter;
 
 use skiff_core::{
     self as core, Config, Entry, HardState, Index, Instant, LogTime, Membership, NodeId, Output,
-    Payload, Position, Raft, Term, Token,
+    Payload, Position, Raft, Secret, Term, Token,
 };
 use skiff_storage::{Identity, Recovered, SnapshotInfo, SnapshotMeta};
 use skiff_transport::{Body, Hello, Standing};
@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(crate) fn context() -> Context {
-    let settings = Settings::new::<Stateless>(Config::new(NodeId(1)), 1, 1);
+    let settings = Settings::new::<Stateless>(Config::new(NodeId(1)), 1, 1, Secret([1; 16]));
     let identity = Identity { node: NodeId(1), name: "n1".into(), ..Identity::default() };
     Context::new(Local::new(Instant(0), settings, identity), LogIo::new(Index(0)))
 }

@@ -6,7 +6,8 @@ use std::any::Any;
 use bytes::Bytes;
 use skiff_replica::{
     Applier, Apply, ApplyError, Encoded, ErasedApplier, Index, MachineError, Malformed, Opened,
-    Settings, Snapshots, Token, core::Config,
+    Settings, Snapshots, Token,
+    core::{Config, Secret},
 };
 
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
 pub(crate) trait AnyWorkload {
     /// Opens a state machine, which is durable by itself if it has a `store`.
     fn open(&self, store: Option<Store>) -> Result<Box<dyn AnyApplier>, MachineError>;
-    fn settings(&self, core: Config, nonce: u64, instance_seed: u128) -> Settings;
+    fn settings(&self, core: Config, nonce: u64, instance_seed: u128, secret: Secret) -> Settings;
     fn command(&self, seed: u64) -> Bytes;
     fn read(&self, seed: u64, applier: &dyn AnyApplier) -> Bytes;
     fn check_history(&self, history: &[Operation]) -> Result<(), String>;
@@ -31,8 +32,8 @@ impl<W: Workload> AnyWorkload for W {
         Ok(Box::new(Applier::new(SimMachine::open(self.machine(), store)?)))
     }
 
-    fn settings(&self, core: Config, nonce: u64, instance_seed: u128) -> Settings {
-        Settings::new::<W::Machine>(core, nonce, instance_seed)
+    fn settings(&self, core: Config, nonce: u64, instance_seed: u128, secret: Secret) -> Settings {
+        Settings::new::<W::Machine>(core, nonce, instance_seed, secret)
     }
 
     fn command(&self, seed: u64) -> Bytes {

@@ -365,7 +365,7 @@ pub struct Offer {
 }
 
 /// The body of [`Body::Piece`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 #[doc(alias = "chunk")]
 pub struct SnapshotPiece {
     /// The ID of the transfer, from [`Offer::transfer`].
@@ -374,6 +374,17 @@ pub struct SnapshotPiece {
     pub offset: u64,
     /// The chunk's data.
     pub bytes: Bytes,
+}
+
+/// Omits the data, because a snapshot begins with the cluster's secret.
+impl std::fmt::Debug for SnapshotPiece {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SnapshotPiece")
+            .field("transfer", &self.transfer)
+            .field("offset", &self.offset)
+            .field("length", &self.bytes.len())
+            .finish()
+    }
 }
 
 /// The body of [`Body::Got`].

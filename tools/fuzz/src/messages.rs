@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use skiff_core::{
     Append, AppendOutcome, AppendReply, Entry, Index, LogTime, Membership, Message, Node, NodeId,
-    Payload, Position, Raft, Round, Term,
+    Payload, Position, Raft, Round, Secret, Term,
 };
 use skiff_transport::{
     Answer, Ask, Body, Consistency, Digest, Envelope, Fetch, Fetched, Found, Genesis, Got, Hello,
@@ -77,7 +77,11 @@ pub(crate) fn payload(source: &mut Source<'_>) -> Payload {
             let kind = u32::from_le_bytes(source.array());
             let body = source.bytes(200);
             let body = Bytes::copy_from_slice(body);
-            if kind < 5 { Payload::Digest } else { Payload::Unknown { kind, body } }
+            match kind {
+                ..5 => Payload::Digest,
+                5 => Payload::Secret(Secret([5; 16])),
+                _ => Payload::Unknown { kind, body },
+            }
         }
     }
 }

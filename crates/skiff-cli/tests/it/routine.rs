@@ -191,7 +191,7 @@ fn the_version_and_its_metric_name_the_commit_and_the_formats() {
     let version = env!("CARGO_PKG_VERSION");
     let commit = skiff_console::COMMIT;
     assert_ne!(version, "0.1.0", "two releases with different disk formats had this version");
-    let formats = "disk format 2, snapshot format 1, wire format 1, feature level 7";
+    let formats = "disk format 2, snapshot format 1, wire format 1, feature level 8";
     let printed = site.run("--version").stdout;
     assert_eq!(printed, format!("skiff {version} (commit {commit}, {formats})\n").as_bytes());
     let (_server, metrics) = serve(&site, "--dev");

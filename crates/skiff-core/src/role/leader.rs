@@ -95,7 +95,9 @@ impl Leader {
         leader.lease.round_began(leader.round, local);
         leader.sync_peers(local);
         if local.config.options.noop {
-            leader.term_start = local.append_own(Payload::Noop, local.log_time);
+            // The previous leader may have replicated the raise of the level, but not its secret.
+            let first = local.secret_entry().unwrap_or(Payload::Noop);
+            leader.term_start = local.append_own(first, local.log_time);
         }
         leader
     }

@@ -43,7 +43,7 @@ fn payload() -> impl Strategy<Value = Payload> {
         2 => Just(Payload::Noop),
         2 => membership().prop_map(|one| Payload::Membership(Box::new(one))),
         1 => Just(Payload::Digest),
-        1 => (5_u32..).prop_map(|kind| Payload::Unknown { kind, body: Bytes::new() }),
+        1 => (6_u32..).prop_map(|kind| Payload::Unknown { kind, body: Bytes::new() }),
     ]
 }
 

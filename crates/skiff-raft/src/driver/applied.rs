@@ -1,17 +1,17 @@
 //! Publishes the state machine's progress to the node's handles.
 
 use std::sync::{
-    OnceLock,
+    Mutex, OnceLock,
     atomic::{
         AtomicBool, AtomicU64,
         Ordering::{Acquire, Release, SeqCst},
     },
 };
 
-use skiff_replica::Index;
+use skiff_replica::{At, ClusterSecret, Index, LogTime, Position, Sessions};
 use tokio::sync::Notify;
 
-use crate::{error::Exclusion, feed::history::History};
+use crate::{error::Exclusion, feed::history::History, threads::lock};
 
 /// What the state machine's task shares with handles and feeds, which read it without a message to
 /// the driver.
@@ -23,6 +23,7 @@ pub(crate) struct AppliedLog {
     is_closed: AtomicBool,
     exclusion: OnceLock<Exclusion>,
     has_diverged: AtomicBool,
+    secret: Mutex<Option<ClusterSecret>>,
     changed: Notify,
     pub(crate) history: History,
     /// Whether the state machine emits items.
@@ -70,6 +71,17 @@ impl AppliedLog {
     pub(crate) fn record_index(&self, applied: Index) {
         self.visible.store(applied.0, Release);
         self.index.store(applied.0, SeqCst);
+    }
+
+    /// Call it before the history lets a feed deliver the entries that `sessions` reflect.
+    pub(crate) fn record_secret(&self, sessions: &Sessions) {
+        *lock(&self.secret) = sessions.secret().copied();
+    }
+
+    /// The context that the command at `position` was applied with.
+    pub(crate) fn context_of(&self, position: Position, time: LogTime) -> At {
+        let instance = self.history.bounds().instance;
+        At::in_cluster(instance, lock(&self.secret).as_ref(), position, time)
     }
 
     pub(crate) fn notify(&self) {

@@ -22,7 +22,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use skiff_replica::{
-    At, Emitted, Index, SessionEntry,
+    Emitted, Index, SessionEntry,
     core::{Entry, Payload},
     storage::StoreError,
 };
@@ -284,7 +284,7 @@ impl Reader {
             return None;
         };
         self.passed = position.index.prev();
-        let at = At::new(self.log.history.bounds().instance, *position, *time);
+        let at = self.log.context_of(*position, *time);
         Some(FeedItem::Command { command: command.clone(), at, emitted: Some(emitted.clone()) })
     }
 
@@ -316,7 +316,7 @@ impl Reader {
 
     /// The item for an entry, unless the entry executed no command.
     async fn item(&mut self, entry: Entry) -> Result<Option<FeedItem<Bytes>>, Halt> {
-        let at = At::new(self.log.history.bounds().instance, entry.position(), entry.time);
+        let at = self.log.context_of(entry.position(), entry.time);
         let (command, may_be_retry) = match entry.payload {
             Payload::Command(command) => (command, false),
             Payload::Session(bytes) => match SessionEntry::decode(&bytes) {

@@ -140,7 +140,7 @@ impl DigestSchedule {
 
 fn is_change(entry: &Entry) -> bool {
     match &entry.payload {
-        Payload::Noop => false,
+        Payload::Noop | Payload::Secret(_) => false,
         // A feed's consumer moves its hold past each digest entry, so the two would never end.
         Payload::Session(bytes) => HoldChange::decode(bytes).is_none(),
         _ => true,

@@ -20,7 +20,7 @@ use crate::{
     error::{NotKept, ReplicaError, StartError},
     event::Event,
     job::Job,
-    level::REJECTIONS,
+    level::{REJECTIONS, SECRET},
     local::Local,
     log_io::store_failed,
     machine::Checkpoint,
@@ -65,9 +65,12 @@ pub(crate) struct Started {
     pub(crate) is_new: bool,
 }
 
-/// The feature level of a new cluster. A later raise would let the first commands precede the first
-/// environment entry, and the record of rejections.
-const fn initial_level(local: &Local) -> u32 {
+/// The feature level of a new cluster. A later raise would let the first commands precede the
+/// secret, the first environment entry, and the record of rejections.
+fn initial_level(members: &[(NodeId, Node)], local: &Local) -> u32 {
+    if members.iter().all(|(_, node)| node.feature_level() >= SECRET) {
+        return SECRET;
+    }
     let settings = &local.settings;
     if settings.compares_rejections || settings.writes_environment { REJECTIONS } else { 0 }
 }
@@ -75,7 +78,7 @@ const fn initial_level(local: &Local) -> u32 {
 impl Joining {
     /// Creates a cluster with these voters.
     pub(crate) fn create(members: Vec<(NodeId, Node)>, local: &mut Local) -> Box<Self> {
-        let level = initial_level(local);
+        let level = initial_level(&members, local);
         let membership = Membership {
             voters: members.iter().map(|(id, _)| *id).collect(),
             nodes: members.into_iter().collect(),

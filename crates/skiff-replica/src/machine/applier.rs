@@ -421,6 +421,14 @@ impl<M: Snapshots> Applier<M> {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError::new(current, reason));
         }
+        // The state machine need not have taken a secret entry that follows the last command.
+        if !run.is_uniform() {
+            for entry in entries {
+                if let Payload::Secret(secret) = entry.payload {
+                    self.sessions.offer_secret(entry.index, secret);
+                }
+            }
+        }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
         self.emitted.extend(emitted);
         for index in rejected {
@@ -445,7 +453,8 @@ impl<M: Snapshots> Applier<M> {
             if !is_executed.map_err(|error| ApplyError { index, cause: error.into() })? {
                 self.unexecuted.push(index);
             } else if let Some(command) = command_of(entry) {
-                let at = At::new(self.instance, entry.position(), entry.time);
+                let secret = self.sessions.secret();
+                let at = At::in_cluster(self.instance, secret, entry.position(), entry.time);
                 let replayed = catch(|| self.machine.command_replayed(&command, at));
                 replayed.map_err(|error| ApplyError { index, cause: error })?;
             }

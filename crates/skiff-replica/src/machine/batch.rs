@@ -245,6 +245,11 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         self.take_command().map_err(|error| self.fail(error))
     }
 
+    #[inline(always)]
+    fn context_of(&self, entry: &Entry) -> At {
+        At::in_cluster(self.instance, self.sessions.secret(), entry.position(), entry.time)
+    }
+
     #[inline]
     fn ensure_answered(&self) -> Result<(), MachineError> {
         if self.progress.pending.is_some() {
@@ -267,6 +272,10 @@ impl<'a, M: StateMachine> Batch<'a, M> {
                     let Some(bytes) = self.apply_session_entry(entry, bytes)? else { continue };
                     M::Command::decode(&bytes)?
                 }
+                Payload::Secret(secret) => {
+                    self.sessions.offer_secret(entry.index, *secret);
+                    continue;
+                }
                 Payload::Noop
                 | Payload::Membership(_)
                 | Payload::Digest
@@ -275,7 +284,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             if M::EMITS {
                 self.progress.taken.push(entry.index);
             }
-            return Ok(Some((command, At::new(self.instance, entry.position(), entry.time))));
+            return Ok(Some((command, self.context_of(entry))));
         }
         self.progress.seal_items();
         Ok(None)
@@ -340,7 +349,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             self.entries.skip();
             self.progress.current = entry.index;
             let command = M::Command::decode(bytes).map_err(|error| self.fail(error.into()))?;
-            let at = At::new(self.instance, entry.position(), entry.time);
+            let at = self.context_of(entry);
             let response = machine.apply_and_emit(command, at, &mut Emitter::default());
             self.note_rejection(&response);
             if let Some(token) = self.take_token() {

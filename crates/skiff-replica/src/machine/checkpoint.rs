@@ -1,5 +1,7 @@
 //! The metadata that a persistent state machine stores for Skiff.
 
+use std::fmt;
+
 use bytes::{Buf, BufMut, Bytes};
 use skiff_core::{Index, Membership, NodeId, Position, Term};
 use skiff_storage::InstanceId;
@@ -9,7 +11,7 @@ use crate::types::Malformed;
 
 /// Checkpoint metadata. A persistent state machine stores the latest one, [encoded](Self::encode),
 /// in the same transaction as its data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Checkpoint {
     /// The cluster instance that owns the data.
@@ -24,6 +26,19 @@ pub struct Checkpoint {
     pub sessions: Bytes,
     /// The [version](super::StateMachine::VERSION) of the state machine that wrote the data.
     pub version: u32,
+}
+
+/// Omits the sessions, which contain the cluster's secret.
+impl fmt::Debug for Checkpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checkpoint")
+            .field("instance", &self.instance)
+            .field("node", &self.node)
+            .field("position", &self.position)
+            .field("membership", &self.membership)
+            .field("version", &self.version)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Checkpoint {

@@ -60,6 +60,9 @@ impl Replay {
         if !is_recorded {
             sessions.set_rejections(None);
         }
+        if let Payload::Secret(secret) = entry.payload {
+            sessions.offer_secret(index, secret);
+        }
         let Payload::Session(bytes) = &entry.payload else { return Ok(true) };
         if let Some(change) = HoldChange::decode(bytes) {
             // A refusal repeats the original result, and no request waits for it any more.

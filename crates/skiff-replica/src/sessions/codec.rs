@@ -6,7 +6,9 @@ use bytes::{Buf, BufMut, Bytes};
 use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{CachedResponse, Holds, Limits, Rejections, Session, SessionId, Sessions};
+use super::{
+    CachedResponse, ClusterSecret, Holds, Limits, Rejections, Session, SessionId, Sessions,
+};
 use crate::types::Malformed;
 
 /// The version of the encoding.
@@ -15,15 +17,21 @@ const VERSION: u8 = 1;
 const WITH_HOLDS: u8 = 2;
 /// The version that has the record of rejections, and then a table of one of the other versions.
 const WITH_REJECTIONS: u8 = 3;
+/// The version that has the cluster's secret, and then a table of one of the earlier versions.
+const WITH_SECRET: u8 = 4;
 const LOST: u8 = 0;
 const RESPONSE: u8 = 1;
 
 impl Sessions {
     /// Encodes the version, the limits, the count, each session in ID order and any feed holds, all
-    /// little-endian. A record of rejections comes first.
+    /// little-endian. The secret and a record of rejections come first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
+        if let Some(secret) = &self.secret {
+            out.put_u8(WITH_SECRET);
+            secret.put(&mut out);
+        }
         if let Some(record) = &self.rejections {
             out.put_u8(WITH_REJECTIONS);
             record.put(&mut out);
@@ -60,6 +68,11 @@ impl Sessions {
         }
         let mut from = bytes;
         let malformed = || Malformed::new("the session table is truncated, too long or unsorted");
+        let mut secret = None;
+        if let Some(rest) = from.strip_prefix(&[WITH_SECRET]) {
+            from = rest;
+            secret = Some(ClusterSecret::take(&mut from).ok_or_else(malformed)?);
+        }
         let mut rejections = None;
         if let Some(rest) = from.strip_prefix(&[WITH_REJECTIONS]) {
             from = rest;
@@ -69,11 +82,11 @@ impl Sessions {
         if !matches!(version, VERSION | WITH_HOLDS) {
             return Err(Malformed::new(format!(
                 "the session table has version {version}, but this release supports up to \
-                 {WITH_REJECTIONS}"
+                 {WITH_SECRET}"
             )));
         }
         let all = Self::take(&mut from, version).filter(|_| from.is_empty());
-        Ok(Self { rejections, ..all.ok_or_else(malformed)? })
+        Ok(Self { rejections, secret, ..all.ok_or_else(malformed)? })
     }
 
     /// The header of every snapshot except the initial one: an 8-byte length and the encoded table.
@@ -99,7 +112,8 @@ impl Sessions {
         Self::decode(&sessions)
     }
 
-    /// Hashes the holds and the sessions, without their cached responses, using `seed`.
+    /// Hashes the holds and the sessions, without their cached responses, using `seed`. Digests are
+    /// shown, so the secret is left out.
     pub(crate) fn digest(&self, seed: u64) -> u64 {
         let mut all = Xxh3::with_seed(seed);
         for (id, session) in &self.sessions {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use skiff_core::{
     Config, Entry, HardState, Index, Instant, LogTime, Membership, Node, NodeId, Payload, Position,
-    Term,
+    Secret, Term,
 };
 use skiff_replica::{Event, Input, Job, LinkId, NotMended, Replica, ReplicaError, Settings, Start};
 use skiff_storage::{
@@ -97,7 +97,8 @@ fn replica_of(
         machine_version: 0,
         ..SnapshotMeta::default()
     };
-    let mut settings = Settings::new::<Counter>(Config::new(NodeId::default()), 1, 9);
+    let mut settings =
+        Settings::new::<Counter>(Config::new(NodeId::default()), 1, 9, Secret([9; 16]));
     settings.has_peers = true;
     let meta = SnapshotMeta { codec: settings.machine.codec.clone(), ..meta };
     let snapshot = Some(SnapshotInfo { meta, ..SnapshotInfo::default() });

@@ -52,6 +52,7 @@ fn put_entry(entry: &Entry, out: &mut BytesMut) {
             put_body(body, out);
         }
         Payload::Membership(membership) => put_body(&membership.encode(), out),
+        Payload::Secret(secret) => put_body(&secret.0, out),
     }
 }
 
@@ -78,6 +79,7 @@ fn entry_len(entry: &Entry) -> usize {
             body.len()
         }
         Payload::Membership(membership) => membership.encode().len(),
+        Payload::Secret(secret) => secret.0.len(),
     };
     let body = if body == 0 { 0 } else { delimited(body) };
     let time = if entry.time == LogTime::ZERO { 0 } else { 9 };

@@ -634,7 +634,7 @@ pub struct Entry {
     pub index: u64,
     #[prost(fixed64, tag = "3")]
     pub time: u64,
-    /// 0 no-op, 1 command, 2 membership, 3 session, 4 digest. Other kinds are kept unchanged.
+    /// 0 no-op, 1 command, 2 membership, 3 session, 4 digest, 5 secret. Others are kept unchanged.
     #[prost(uint32, tag = "4")]
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "5")]

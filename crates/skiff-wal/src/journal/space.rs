@@ -127,9 +127,10 @@ impl<D: Disk> Space<D> {
         if !self.is_short {
             return true;
         }
-        // A new leader must append a no-op before it can serve reads or take a snapshot.
-        let is_vital =
-            |payload: &Payload| matches!(payload, Payload::Noop | Payload::Membership(_));
+        // A new leader must append a no-op or a secret before it can serve reads or take a snapshot.
+        let is_vital = |payload: &Payload| {
+            matches!(payload, Payload::Noop | Payload::Secret(_) | Payload::Membership(_))
+        };
         if change.entries().iter().all(|entry| is_vital(&entry.payload)) {
             return true;
         }

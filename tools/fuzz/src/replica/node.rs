@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use skiff_core::{Config, Fatal, HardState, LoadError, NodeId, Position, Raft, Term, Token, Write};
+use skiff_core::{
+    Config, Fatal, HardState, LoadError, NodeId, Position, Raft, Secret, Term, Token, Write,
+};
 use skiff_kv::Kv;
 use skiff_replica::{
     Applier, Encoded, Incoming, Input, Instant, Job, LinkId, LocalRequest, Replica, ReplicaError,
@@ -376,7 +378,7 @@ fn settings(situation: usize, source: &mut Source<'_>) -> Settings {
         config.uncommitted_bytes = 300;
         config.command_bytes = 200;
     }
-    let mut settings = Settings::new::<Kv>(config, 1, INSTANCE.0);
+    let mut settings = Settings::new::<Kv>(config, 1, INSTANCE.0, Secret([1; 16]));
     settings.address = messages::address(ME);
     settings.lone = situation == 1;
     settings.forward = bits & 2 == 0;
@@ -434,5 +436,7 @@ fn start(
     let log = store.log.load().map_err(text)?;
     let start = Start::of(identity, log, &*store.snapshots, machine.opened_at()).map_err(text)?;
     let replica = Replica::new(now, settings.clone(), start);
-    Ok((replica.map_err(|error| error.to_string())?, store, Applier::new(machine)))
+    let mut replica = replica.map_err(|error| error.to_string())?;
+    replica.notify(now, skiff_replica::Notice::FeedHolds(Vec::new()));
+    Ok((replica, store, Applier::new(machine)))
 }

@@ -18,6 +18,7 @@ pub(super) fn content(payload: &Payload) -> String {
             let voters: Vec<String> = membership.voters.iter().map(ToString::to_string).collect();
             format!("members {}", voters.join(", "))
         }
+        Payload::Secret(_) => "no-op with a secret".to_owned(),
         Payload::Digest => "state comparison".to_owned(),
         Payload::Command(bytes) => command(bytes),
         Payload::Session(bytes) => match SessionEntry::decode(bytes) {

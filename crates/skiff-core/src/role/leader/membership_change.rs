@@ -123,7 +123,7 @@ impl Leader {
     /// Takes the next step of the current change, if possible.
     ///
     /// The step follows from the latest membership in the log, so a new leader continues its
-    /// predecessor's change. Each call appends at most one entry.
+    /// predecessor's change. Each call appends at most one membership.
     pub(crate) fn advance_changes(&mut self, local: &mut Local) {
         // A fixed membership is set from outside, and not through the log. During a leadership
         // transfer nothing is appended, so a change pauses until the transfer ends.
@@ -183,7 +183,11 @@ impl Leader {
     }
 
     fn append_membership(&mut self, local: &mut Local, membership: Membership) {
+        let had_secret = local.secret_entry().is_some();
         local.append_own(Payload::Membership(membership.into()), local.log_time);
+        if !had_secret && let Some(secret) = local.secret_entry() {
+            local.append_own(secret, local.log_time);
+        }
         self.sync_peers(local);
     }
 

@@ -192,6 +192,7 @@ pub fn entries(entries: &[Entry]) -> String {
 fn entry(entry: &Entry) -> String {
     let payload = match &entry.payload {
         Payload::Noop => "noop".into(),
+        Payload::Secret(_) => "secret".into(),
         Payload::Digest => "digest".into(),
         Payload::Command(bytes) | Payload::Session(bytes) => {
             String::from_utf8_lossy(bytes).into_owned()

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use skiff_replica::{
     Answer, Applier, ApplyError, Encoded, ErasedApplier, Index, MachineError, Outcome, Refused,
     Settings, Snapshots, StartedQuery, Token,
-    core::{Config, Run},
+    core::{Config, Run, Secret},
     is_remote,
 };
 use tokio::sync::RwLock;
@@ -60,7 +60,7 @@ pub(crate) struct MachineType {
     /// See `Settings::version_flags`.
     pub(crate) version_flags: u32,
     /// [`Settings::new`] for this type.
-    pub(crate) settings: fn(Config, u64, u128) -> Settings,
+    pub(crate) settings: fn(Config, u64, u128, Secret) -> Settings,
 }
 
 impl MachineType {

@@ -46,11 +46,14 @@ impl<M: StateMachine> Batch<'_, M> {
     fn take_step(&mut self) -> Result<Option<Step>, MachineError> {
         self.ensure_answered()?;
         while let Some(entry) = self.entries.next(&mut self.progress.last) {
+            if let Payload::Secret(secret) = entry.payload {
+                self.sessions.offer_secret(entry.index, secret);
+            }
             let (Payload::Command(bytes) | Payload::Session(bytes)) = &entry.payload else {
                 continue;
             };
             self.progress.current = entry.index;
-            let at = At::new(self.instance, entry.position(), entry.time);
+            let at = self.context_of(entry);
             let command = match entry.payload {
                 Payload::Session(_) => self.apply_session_entry(entry, bytes)?,
                 _ => Some(bytes.clone()),

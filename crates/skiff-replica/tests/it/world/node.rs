@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use skiff_core::{Config, Index, LoadError, NodeId, Write};
+use skiff_core::{Config, Index, LoadError, NodeId, Secret, Write};
 use skiff_replica::{
     Admission, Applier, Apply, Encoded, Event, Incoming, Input, Instant, Job, LinkId, NotKept,
     Outcome, Refused, Replica, ReplicaError, Settings, Snapshots, Standing, Start, Token,
@@ -93,7 +93,8 @@ pub(crate) struct BaseSettings(Settings);
 
 impl Default for BaseSettings {
     fn default() -> Self {
-        let settings = Settings::new::<Counter>(Config::new(NodeId::default()), 0, 0);
+        let settings =
+            Settings::new::<Counter>(Config::new(NodeId::default()), 0, 0, Secret([0; 16]));
         Self(Settings { admission: Some(Admission::Open), ..settings })
     }
 }
@@ -247,7 +248,9 @@ impl Node {
         let start = start.expect("the snapshot loads");
         let is_member = start.identity.standing == Standing::Member;
         self.run += 1;
-        let replica = Replica::new(now, self.settings(), start)?;
+        let mut replica = Replica::new(now, self.settings(), start)?;
+        // Until it knows the holds, a replica keeps its log for them.
+        replica.notify(now, skiff_replica::Notice::FeedHolds(Vec::new()));
         self.closed.clear();
         self.running = Some(Running {
             replica,
@@ -280,10 +283,17 @@ impl Node {
             config.command_bytes = bytes;
         }
         let instance = (self.number() << 8) + u128::from(self.run);
+        let secret = Secret((!instance).to_le_bytes());
         let Settings { core, nonce, instance_seed, fresh_node, .. } =
-            Settings::new::<Counter>(config, self.run, instance);
-        let mut settings =
-            Settings { core, nonce, instance_seed, fresh_node, ..self.spec.settings.0.clone() };
+            Settings::new::<Counter>(config, self.run, instance, secret);
+        let mut settings = Settings {
+            core,
+            nonce,
+            instance_seed,
+            secret,
+            fresh_node,
+            ..self.spec.settings.0.clone()
+        };
         let address = self.spec.address.clone();
         settings.address = address.unwrap_or_else(|| format!("{}:1", self.name));
         settings.named = true;

@@ -2,7 +2,7 @@
 
 use skiff_replica::{
     Admission, CommandClass, InstanceId, Instant, Replica, Start,
-    core::NodeId,
+    core::{NodeId, Secret},
     storage::{OnLostData, Opening, StoreError},
 };
 use skiff_wal::{Log, LogId, Opened, Options, disk::sim::SimDisk};
@@ -57,7 +57,8 @@ impl Launcher<'_> {
         config.min_election_timeout =
             drawn.min_election_timeout.unwrap_or(config.min_election_timeout);
         let instance = self.instance.map_or_else(|| wide(seed), |instance| instance.0);
-        let mut settings = self.workload.settings(config, mix(seed ^ 7), instance);
+        let secret = Secret(wide(seed ^ 8).to_le_bytes());
+        let mut settings = self.workload.settings(config, mix(seed ^ 7), instance, secret);
         settings.address.clone_from(&self.address);
         settings.named = true;
         settings.has_peers = self.plan.node_count() > 1;

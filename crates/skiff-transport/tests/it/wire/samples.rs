@@ -134,7 +134,8 @@ fn any_payload() -> BoxedStrategy<Payload> {
         4 => content().prop_map(Payload::Command),
         1 => any_membership().prop_map(|one| Payload::Membership(Box::new(one))),
         1 => content().prop_map(Payload::Session),
-        1 => (5..=u32::MAX, content()).prop_map(|(kind, body)| Payload::Unknown { kind, body }),
+        1 => any::<[u8; 16]>().prop_map(|bytes| Payload::Secret(skiff_core::Secret(bytes))),
+        1 => (6..=u32::MAX, content()).prop_map(|(kind, body)| Payload::Unknown { kind, body }),
     ]
     .boxed()
 }

@@ -89,6 +89,7 @@ impl MachineTask {
         if result.is_ok() {
             self.applied.record_usage(machine.quota_usage());
             self.applied.record_index(machine.applied());
+            self.applied.record_secret(machine.sessions());
             is_save_due = self.applied.history.record_batch(
                 &apply.entries,
                 machine.unexecuted(),
@@ -247,6 +248,7 @@ impl MachineTask {
     pub(super) fn state_replaced(&mut self, machine: &dyn Machine) {
         self.applied.record_usage(machine.quota_usage());
         self.applied.record_index(machine.applied());
+        self.applied.record_secret(machine.sessions());
         self.applied.history.record_state(machine.sessions_at());
         self.applied.notify();
         self.report_timer(self.timer_of(machine));
