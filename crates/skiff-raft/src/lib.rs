@@ -159,7 +159,8 @@ pub use telemetry::{METRICS, Metric, MetricKind};
 pub mod core {
     pub use skiff_replica::core::{
         Append, AppendOutcome, AppendReply, Entry, HardState, Index, LogTime, Malformed,
-        Membership, Message, Node, NodeId, Payload, Position, Round, Run, Term, Write, WriteId,
+        Membership, Message, Node, NodeId, Payload, Position, Round, Run, Secret, Term, Write,
+        WriteId,
     };
 }
 

@@ -105,6 +105,7 @@ pub(crate) mod reference;
 mod replacements;
 pub(crate) mod rescue;
 pub(crate) mod responses;
+pub(crate) mod secret;
 pub(crate) mod sessions;
 pub(crate) mod sleep;
 pub(crate) mod snapshot_transfers;
@@ -190,6 +191,7 @@ pub(crate) struct Checkers {
     pub(crate) log_times: LogTimes,
     pub(crate) timers: Timers,
     pub(crate) environments: environment::Environments,
+    pub(crate) secrets: secret::Secrets,
     pub(crate) holds: holds::Holds,
     pub(crate) replacements: replacements::Replacements,
     pub(crate) feed: feed::Feed,

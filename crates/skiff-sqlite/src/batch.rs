@@ -25,6 +25,7 @@ use std::{mem, slice};
 
 use skiff::{
     At, Batch, Bytes, Encoded, Index, Raw,
+    core::Secret,
     internal::{Environment, Interrupt, Step},
 };
 
@@ -48,7 +49,8 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
     // The start may have had no space to complete an interrupted migration.
     migrate_if_due::<A>(run.writer)?;
     while let Some(step) = run.batch.next_step()? {
-        let (Step::Environment { at, .. } | Step::Command { at, .. }) = &step;
+        let (Step::Environment { at, .. } | Step::Secret { at, .. } | Step::Command { at, .. }) =
+            &step;
         Interrupt::report_entry(at.index);
         match step {
             Step::Environment { environment, is_second_form, at } => {
@@ -57,6 +59,7 @@ pub(crate) fn apply<A: Application>(writer: &mut Writer, batch: Batch<'_, Sqlite
                 // A restart must not apply this entry again on top of a later one.
                 run.is_dirty = true;
             }
+            Step::Secret { secret, at } => run.apply_secret(secret, at)?,
             Step::Command { encoded, at } => {
                 run.migrate_before_rules(&encoded, at)?;
                 run.apply_command(Command { encoded, at })?;
@@ -173,6 +176,15 @@ impl<A: Application> Run<'_, '_, A> {
         self.writer.waiting_for_space(|writer| {
             writer.transaction(|db| catalog::set_environment(db, environment, is_second_form, at))
         })?;
+        self.writer.reset()
+    }
+
+    /// Starts the third rules.
+    fn apply_secret(&mut self, secret: Secret, at: At) -> Fallible {
+        self.commit_before(at.index)?;
+        // This needs no batch record either.
+        self.writer
+            .waiting_for_space(|writer| writer.transaction(|db| catalog::set_secret(db, secret)))?;
         self.writer.reset()
     }
 
@@ -307,7 +319,8 @@ fn commit_migration(writer: &mut Writer, step: &Migration, at: At) -> Fallible {
             }
         }
         if writer.catalog.has_second_rules {
-            record::add(&writer.db, step, at, failure.is_none())?;
+            let fingerprint = step.fingerprint(writer.catalog.has_third_rules());
+            record::add(&writer.db, step, fingerprint, at, failure.is_none())?;
         }
         writer.commit()?;
         Ok(failure)

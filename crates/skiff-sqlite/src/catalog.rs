@@ -7,15 +7,18 @@
 //! | `skiff_rules` | The latest environment entry, and why a migration has failed |
 //! | `skiff_seal` | The [checksum](crate::seal) of the database |
 //! | `skiff_migration_runs` | The [record] of each migration |
+//! | `skiff_secret` | The cluster's secret, from which SQL's random values follow |
 //!
 //! The first environment entry creates `skiff_rules` and `skiff_seal`. The leader appends that
 //! entry only once no member runs release 0.1.1, which would neither follow the
 //! [rules](crate::sandbox) nor update the seal. Likewise, the first entry of the second form
 //! creates `skiff_migration_runs`, and the second rules apply to a database that has this table.
+//! The first secret entry creates `skiff_secret`, and with it starts the third rules.
 
-use rusqlite::{Connection, Result};
+use rusqlite::{Connection, OptionalExtension, Result};
 use skiff::{
-    At, Bytes, Checkpoint, Index, LogTime, MigrationOutcome, Opened, internal::Environment,
+    At, Bytes, Checkpoint, Index, LogTime, MigrationOutcome, Opened, core::Secret,
+    internal::Environment,
 };
 
 use crate::{
@@ -31,12 +34,13 @@ use crate::{
 };
 
 /// The last two are temporary tables of the write connection.
-pub(crate) const OWN_TABLES: [&str; 7] = [
+pub(crate) const OWN_TABLES: [&str; 8] = [
     "skiff_state",
     "skiff_batches",
     "skiff_rules",
     "skiff_seal",
     record::NAME,
+    "skiff_secret",
     "skiff_reset",
     "skiff_probe",
 ];
@@ -49,6 +53,9 @@ const RULES_TABLE: &str = "
     CREATE TABLE IF NOT EXISTS skiff_rules (
         id INTEGER PRIMARY KEY, origin INTEGER NOT NULL, target INTEGER NOT NULL, failure TEXT,
         log_index INTEGER, log_time INTEGER, random INTEGER)";
+
+const SECRET_TABLE: &str =
+    "CREATE TABLE IF NOT EXISTS skiff_secret (id INTEGER PRIMARY KEY, secret BLOB NOT NULL)";
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -78,6 +85,8 @@ pub(crate) struct Catalog {
     /// `None` before the first environment entry. Commands then run as in release 0.1.1.
     pub(crate) rules: Option<Rules>,
     pub(crate) has_second_rules: bool,
+    /// A copy of the session table's, because a migration may run while the database is opened.
+    pub(crate) secret: Option<Secret>,
     last_run: Option<record::Run>,
 }
 
@@ -104,8 +113,13 @@ impl Catalog {
             version: schema_version(db)?,
             rules: Rules::read(db)?,
             has_second_rules,
+            secret: secret(db)?,
             last_run,
         })
+    }
+
+    pub(crate) const fn has_third_rules(&self) -> bool {
+        self.secret.is_some()
     }
 
     pub(crate) fn last_migration<A: Application>(&self) -> Option<MigrationOutcome> {
@@ -161,7 +175,7 @@ pub(crate) fn prepare<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
     record::check::<A>(db)?;
     let first = migration::first_version::<A>();
     if found < first {
-        A::upgrade(db, found)?;
+        run_at_start(db, sandbox, Role::Upgrade, "upgrade", || A::upgrade(db, found))?;
         if let Some(table) = migration::violated_table(db)? {
             return Err(Failure::UpgradeViolatesKey { from: found, table });
         }
@@ -184,11 +198,40 @@ fn create<A: Application>(db: &Db, sandbox: &Sandbox) -> Fallible {
         // Existing data belongs to no instance, so a node must adopt it or refuse it.
         checkpoint = Some(Checkpoint::default().encode());
     } else {
-        let conditions = Conditions { role: Role::Schema, ..Conditions::default() };
-        let (created, _) = sandbox.run(db, conditions, || script::run(db, A::SCHEMA));
-        created?;
+        run_at_start(db, sandbox, Role::Schema, "SCHEMA", || script::run(db, A::SCHEMA))?;
     }
     create_first_tables(db, A::VERSION, checkpoint.as_deref())
+}
+
+/// Runs the part of the application that has this name. Fails if that leaves a database in which a
+/// later command would find corruption, and so stop every node.
+fn run_at_start(
+    db: &Db,
+    sandbox: &Sandbox,
+    role: Role,
+    name: &'static str,
+    code: impl FnOnce() -> Result<()>,
+) -> Fallible {
+    let _earlier = db.take_fault();
+    let (result, observed) = sandbox.run(db, Conditions { role, ..Conditions::default() }, code);
+    if let Some(fault) = db.take_fault() {
+        return Err(fault);
+    }
+    if observed.changes_like_of_schema {
+        return Err(Failure::ChangesLike(name));
+    }
+    result?;
+    if observed.may_edit_schema {
+        // The check must use the edited definitions. A violated `CHECK` harms no later command.
+        db.execute_batch("PRAGMA writable_schema = RESET; PRAGMA ignore_check_constraints = ON")?;
+        let finding: String =
+            db.query_row("PRAGMA main.integrity_check(1)", [], |row| row.get(0))?;
+        db.execute_batch("PRAGMA ignore_check_constraints = OFF")?;
+        if finding != "ok" {
+            return Err(Failure::SchemaEdited { name, finding });
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn create_first_tables(
@@ -258,6 +301,21 @@ pub(crate) fn set_environment(
         return retry_migration(db, at);
     }
     set_trigger(db, at)
+}
+
+fn secret(db: &Connection) -> Result<Option<Secret>> {
+    if !has_table(db, "skiff_secret")? {
+        return Ok(None);
+    }
+    db.query_row("SELECT secret FROM main.skiff_secret", [], |row| row.get(0).map(Secret))
+        .optional()
+}
+
+/// Applies the first secret entry. A database from another cluster has that cluster's until then.
+pub(crate) fn set_secret(db: &Connection, secret: Secret) -> Fallible {
+    db.execute_batch(SECRET_TABLE)?;
+    db.execute("REPLACE INTO main.skiff_secret VALUES (0, ?)", [secret.0])?;
+    Ok(())
 }
 
 /// Makes a migration that has failed due again.

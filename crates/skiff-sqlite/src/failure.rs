@@ -46,6 +46,16 @@ pub(crate) enum Failure {
     NewerCluster { reached: u32, known: u32 },
     #[error("the upgrade from version {from} violates a foreign key of the table `{table}`")]
     UpgradeViolatesKey { from: u32, table: String },
+    #[error(
+        "`Application::{0}` sets `PRAGMA case_sensitive_like`, which ends with it, although the \
+         definition of a table or an index has `LIKE`: remove the pragma, and use `GLOB`"
+    )]
+    ChangesLike(&'static str),
+    #[error(
+        "`Application::{name}` uses `PRAGMA writable_schema`, and leaves a corrupt database \
+         ({finding}): rebuild the table instead of editing its definition"
+    )]
+    SchemaEdited { name: &'static str, finding: String },
     #[error("`Application::MIGRATIONS` is invalid: {0}")]
     InvalidMigrations(String),
     #[error(

@@ -9,7 +9,7 @@ use crate::{
     application::{Application, DEFAULT_STEP_LIMIT},
     failure::{Failure, Fallible},
     sandbox::Role,
-    script,
+    script::{self, fingerprint},
 };
 
 /// A migration rewrites whole tables, so it may do this much more work than a command.
@@ -75,15 +75,35 @@ impl Migration {
 
     /// Identifies the statements, and whether the actions of foreign keys run. A function's
     /// statements are unknown.
-    fn fingerprint(&self) -> Option<i64> {
-        let of_body = match self.body {
-            Body::Sql(statements) => Some(script::fingerprint(statements).cast_signed()),
-            Body::Function(_) => None,
-        };
+    pub(crate) fn fingerprint(&self, has_third_rules: bool) -> Option<i64> {
+        let of_script = if has_third_rules { fingerprint::current } else { fingerprint::earlier };
+        match self.body {
+            Body::Sql(statements) => self.with_actions(Some(of_script(statements))),
+            Body::Function(_) => self.with_actions(None),
+        }
+    }
+
+    /// Whether a run of this step may have recorded this fingerprint, under any rules.
+    fn has_fingerprint(&self, recorded: Option<i64>) -> bool {
+        let matches = |of_body| self.with_actions(of_body) == recorded;
+        match self.body {
+            Body::Sql(statements) => {
+                fingerprint::all(statements).map(Some).into_iter().any(matches)
+            }
+            Body::Function(_) => matches(None),
+        }
+    }
+
+    fn with_actions(&self, of_body: Option<u64>) -> Option<i64> {
+        let of_body = of_body.map(u64::cast_signed);
         if self.has_key_actions { Some(!of_body.unwrap_or(0)) } else { of_body }
     }
 
     pub(crate) fn run(&self, db: &Connection) -> Result<()> {
+        self.run_with(db, |db, statements| script::run(db, &script::normalise(statements)))
+    }
+
+    pub(crate) fn run_before_third_rules(&self, db: &Connection) -> Result<()> {
         self.run_with(db, script::run)
     }
 
@@ -92,7 +112,9 @@ impl Migration {
     }
 
     fn run_without_rows(&self, db: &Connection) -> Result<()> {
-        self.run_with(db, script::run_without_rows)
+        self.run_with(db, |db, statements| {
+            script::run_without_rows(db, &script::normalise(statements))
+        })
     }
 
     fn run_with(

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | The clock | The [file system](crate::sys) supplies the entry's time |
 //! | The time zone | A conversion fails |
-//! | `random()`, `randomblob()` | Replaced by functions of `At::random` |
+//! | `random()`, `randomblob()` | Replaced by a keyed hash of the entry |
 //! | Functions that describe the connection or the build | Replaced by functions that fail |
 //! | Pragmas, temporary objects, attached files, the file's layout | Denied by the [policy] |
 //! | `EXPLAIN`, which shows that layout too | The command is rejected afterwards |
@@ -18,11 +18,15 @@
 //! The *second rules* start in the same way, at the first environment entry of the second form. They
 //! add the policy for [scripts](script), the write limit and the mathematical functions.
 //!
+//! The *third rules* start at the cluster's first secret. From there, random values are keyed with
+//! that secret, a migration must keep the meaning of [`LIKE`](like), and its text is normalised.
+//!
 //! Work is counted in *steps* of SQLite's virtual machine. A command that exceeds its limit is
 //! rejected. Caches, which differ between nodes, change the count. So `batch` first allows a
 //! command less than half of its limit, and if that is exceeded runs it again with the whole limit,
 //! on a connection that was reset.
 
+mod like;
 mod policy;
 mod script;
 
@@ -36,6 +40,8 @@ use rusqlite::{
     hooks::{Action, AuthAction, AuthContext, Authorization},
     types::ValueRef,
 };
+use siphasher::sip::SipHasher24;
+use skiff::{At, core::Secret};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::{
@@ -112,7 +118,9 @@ struct State {
 pub(crate) struct Conditions {
     /// Milliseconds since the Unix epoch; `None` for the system's time.
     pub(crate) time: Option<i64>,
-    pub(crate) seed: u64,
+    pub(crate) at: At,
+    /// Present under the third rules.
+    pub(crate) secret: Option<Secret>,
     pub(crate) step_limit: Option<u64>,
     pub(crate) role: Role,
 }
@@ -128,8 +136,21 @@ pub(crate) enum Role {
     /// A migration during which foreign keys are on.
     MigrationWithKeyActions,
     Schema,
+    /// `Application::upgrade`, which is only observed.
+    Upgrade,
     /// Its result need not be deterministic. What the rules forbid is recorded, but allowed.
     Timer,
+}
+
+impl Conditions {
+    /// Whether the call must keep the meaning of [`LIKE`](like). The policy denies commands the pragma.
+    const fn guards_like(&self) -> bool {
+        match self.role {
+            Role::Schema | Role::Upgrade => true,
+            Role::Migration | Role::MigrationWithKeyActions => self.secret.is_some(),
+            Role::Earlier | Role::Command | Role::Timer => false,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -139,6 +160,9 @@ struct Call {
     draws: u64,
     circumstances: Circumstances,
     script: Script,
+    /// The call must keep the meaning of `LIKE`, which the schema used when the call began.
+    has_like_in_schema: bool,
+    changes_like: bool,
     /// The part of [`FREE_LAYOUT_STEPS`] that is used.
     layout_steps: u64,
     observed: Observed,
@@ -170,6 +194,10 @@ pub(crate) struct Observed {
     pub(crate) taints: bool,
     /// A script has asked to roll its transaction back, which did not happen.
     pub(crate) asks_for_rollback: bool,
+    /// A script has changed the meaning of a [`LIKE`](like) in the schema, or has tried to.
+    pub(crate) changes_like_of_schema: bool,
+    /// The call used `PRAGMA writable_schema`.
+    pub(crate) may_edit_schema: bool,
 }
 
 impl Observed {
@@ -182,6 +210,8 @@ impl Observed {
             error.is_some_and(|error| self.denied.is_some() || error.sqlite_error_code() != denial);
         let what = if self.explains {
             "`EXPLAIN`".to_owned()
+        } else if self.changes_like_of_schema {
+            like::CONFLICT.to_owned()
         } else if self.stores_largest_row_id {
             format!("the row ID {}, after which SQLite picks row IDs at random", i64::MAX)
         } else if self.asks_for_rollback && !has_other_cause {
@@ -256,21 +286,27 @@ impl Sandbox {
         conditions: Conditions,
         code: impl FnOnce() -> T,
     ) -> (T, Observed) {
+        let has_like_in_schema = conditions.guards_like() && like::is_in_schema(db);
         let has_rules = {
             let mut state = lock(&self.0);
             let circumstances = Circumstances::new(state.has_old_full_text);
-            state.call = Some(Call { conditions, circumstances, ..Call::default() });
+            state.call =
+                Some(Call { conditions, circumstances, has_like_in_schema, ..Call::default() });
             // An earlier call may have compiled a statement without running it.
             state.ended.set_marked(false);
-            state.has_rules && conditions.role != Role::Timer
+            state.has_rules && !matches!(conditions.role, Role::Timer | Role::Upgrade)
         };
         let _running = Running(self, db);
         db.set_time(conditions.time);
         let (value, uses_local_time) =
             if has_rules { without_local_time(code) } else { (code(), false) };
-        let Call { mut observed, script, .. } = lock(&self.0).call.take().unwrap_or_default();
+        let Call { mut observed, script, changes_like, .. } =
+            lock(&self.0).call.take().unwrap_or_default();
         observed.asks_for_rollback = script.rolls_back;
         observed.explains = lock(&self.0).ended.take_explained() && has_rules;
+        if changes_like && conditions.guards_like() {
+            observed.changes_like_of_schema = has_like_in_schema || like::is_in_schema(db);
+        }
         if uses_local_time {
             observed.denied = Some("the modifier `localtime` or `utc`".to_owned());
         }
@@ -329,7 +365,11 @@ impl State {
     /// records the actions that the caller must handle after the call.
     fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
         let Some(call) = &mut self.call else { return Authorization::Allow };
+        let changes_like = like::is_changed_by(&context.action);
+        call.changes_like |= changes_like;
         let verdict = match call.conditions.role {
+            // After the pragma, SQLite could not load the schema that a rollback restores.
+            _ if changes_like && call.has_like_in_schema => Verdict::Fail,
             Role::Earlier if self.has_rules => policy::of(context, &call.circumstances),
             // Even without the rules, a command must not end the transaction that its batch shares.
             Role::Earlier => policy::of_transaction(&context.action),
@@ -339,6 +379,7 @@ impl State {
                 call.script.of_migration_with_key_actions(context, &call.circumstances)
             }
             Role::Schema => call.script.of_schema(context),
+            Role::Upgrade => Verdict::Allow,
         };
         let is_unrestricted = !self.has_rules || call.conditions.role == Role::Timer;
         if is_unrestricted && policy::taints(context) {
@@ -354,6 +395,8 @@ impl State {
         match context.action {
             AuthAction::Pragma { pragma_name, .. } => {
                 call.observed.defers_keys |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys");
+                call.observed.may_edit_schema |=
+                    pragma_name.eq_ignore_ascii_case("writable_schema");
                 if pragma_name.eq_ignore_ascii_case("quick_check") {
                     self.ended.set_marked(true);
                 }
@@ -439,9 +482,18 @@ impl State {
 
     /// The next number of the call's sequence. Stored rows depend on it, so it must never change.
     fn draw(&mut self) -> u64 {
-        let Some(call) = &mut self.call else { return 0 };
+        // `upgrade` runs at another index on each node, so it has no sequence.
+        let call = self.call.as_mut().filter(|call| call.conditions.role != Role::Upgrade);
+        let Some(call) = call else { return 0 };
         call.draws += 1;
-        xxh3_64_with_seed(&call.draws.to_le_bytes(), call.conditions.seed)
+        let Conditions { at, secret, .. } = &call.conditions;
+        let Some(secret) = secret else {
+            return xxh3_64_with_seed(&call.draws.to_le_bytes(), at.random);
+        };
+        // Each number needs the secret, so none follows from another or from `at.random`. The index
+        // keeps two commands with an equal `at.random` apart.
+        let message = [at.index.0, at.random, call.draws].map(u64::to_le_bytes);
+        SipHasher24::new_with_key(&secret.0).hash(message.as_flattened())
     }
 }
 

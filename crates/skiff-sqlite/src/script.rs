@@ -1,9 +1,13 @@
-//! Runs and identifies the text of a *script*: `SCHEMA`, or the statements of a migration.
+//! Runs the text of a *script*: `SCHEMA`, or the statements of a migration.
 
-use std::iter;
+pub(crate) mod fingerprint;
+mod tokens;
 
 use rusqlite::{Batch, Connection, ErrorCode, Result, fallible_iterator::FallibleIterator};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::tokens::tokens;
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Executes a script in the open transaction.
 pub(crate) fn run(db: &Connection, script: &str) -> Result<()> {
@@ -36,43 +40,31 @@ fn run_statements(db: &Connection, script: &str, ignored: &[ErrorCode]) -> Resul
     Ok(())
 }
 
-/// A hash that ignores comments, white space, line endings, semicolons and the case of unquoted
-/// words. It is stored, so it must never change.
-pub(crate) fn fingerprint(script: &str) -> u64 {
-    let script = script.replace("\r\n", "\n");
-    let mut hash = 0;
-    for token in tokens(&script).filter(|token| *token != ";") {
-        let mut token = token.to_owned();
-        if token.starts_with(is_in_word) {
-            token.make_ascii_lowercase();
+/// Undoes what an editor or a checkout may do to a file, so that every build stores the same rows.
+/// Lines end with `\n`, also in quoted text.
+pub(crate) fn normalise(script: &str) -> String {
+    blank_marks(&script.replace("\r\n", "\n"))
+}
+
+/// Replaces each byte-order mark that starts a token with a space, which it is for SQLite.
+fn blank_marks(mut rest: &str) -> String {
+    let mut script = String::new();
+    while !rest.is_empty() {
+        if let Some(after) = rest.strip_prefix(BYTE_ORDER_MARK) {
+            script.push(' ');
+            rest = after;
+        } else {
+            let (token, after) = rest.split_at(tokens::length(rest));
+            script.push_str(token);
+            rest = after;
         }
-        hash = xxh3_64_with_seed(token.as_bytes(), hash);
     }
-    hash
+    script
 }
 
-/// Splits SQL into words, quoted texts and single characters, without comments and white space.
-fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
-    let all = iter::from_fn(move || {
-        rest = rest.trim_ascii_start();
-        let up_to = |start: usize, end: &str| {
-            rest[start..].find(end).map_or(rest.len(), |found| start + found + end.len())
-        };
-        let length = match rest.as_bytes() {
-            [] => return None,
-            [b'-', b'-', ..] => up_to(2, "\n"),
-            [b'/', b'*', ..] => up_to(2, "*/"),
-            [b'[', ..] => up_to(1, "]"),
-            [b'\'' | b'"' | b'`', ..] => up_to(1, &rest[..1]),
-            _ => rest.find(|next| !is_in_word(next)).unwrap_or(rest.len()).max(1),
-        };
-        let (token, after) = rest.split_at(length);
-        rest = after;
-        Some(token)
-    });
-    all.filter(|token| !token.starts_with("--") && !token.starts_with("/*"))
-}
-
-const fn is_in_word(character: char) -> bool {
-    character.is_ascii_alphanumeric() || character == '_' || !character.is_ascii()
+/// Whether a definition calls `LIKE`, as an operator or as a function.
+pub(crate) fn uses_like(definition: &str) -> bool {
+    let is_like =
+        |token: &str| token.trim_matches(['"', '`', '[', ']']).eq_ignore_ascii_case("like");
+    tokens(&blank_marks(definition)).any(is_like)
 }

@@ -194,6 +194,12 @@ fn restore(root: &Path, address: &str) {
     run(&["restore", path(&backup), "--data-dir", path(&dir), "--id", "r", "--listen", address]);
 }
 
+/// The highest feature level in the snapshots of a stopped node. A running node would raise it.
+fn stored_level(dir: &Path) -> Option<u32> {
+    let snapshots = skiff_wal::inspect::inspect(dir).unwrap().snapshots();
+    snapshots.into_iter().map(|(_, meta)| meta.unwrap().membership.level).max()
+}
+
 /// Runs a command of the program that must succeed.
 #[track_caller]
 fn run(args: &[&str]) {

@@ -151,7 +151,7 @@ fn status_shows_the_feature_level_in_use() {
     let node = Node::start();
     node.print(&["put", "a", "1"]);
     let text = node.print(&["status"]);
-    assert!(text.contains("feature level in use: 1;"), "{text}");
+    assert!(text.contains("feature level in use: 8;"), "{text}");
 
     // The first comparison appends a digest entry, which needs level 2.
     node.print(&["compare"]);

@@ -112,6 +112,26 @@ async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
 }
 
 #[tokio::test]
+async fn a_feed_has_the_random_numbers_that_the_status_does_not_give_away() {
+    let network = MemoryNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
+    builder(&network, dir.path(), "a").init().await.unwrap();
+    let node = builder(&network, dir.path(), "a").start().await.unwrap();
+    soon("a leader", node.ready()).await.unwrap();
+    let token = node.command(1_u64).await.unwrap();
+
+    let mut feed = node.feed_at_index(Index(1)).await.unwrap();
+    let item = soon("the command", feed.next()).await.unwrap();
+    let Some(skiff::FeedItem::Command { at, .. }) = item else { panic!("no command") };
+    assert_eq!(at.random, token);
+    let instance = skiff::InstanceId(
+        u128::from_str_radix(&node.status().await.instance.unwrap(), 16).unwrap(),
+    );
+    let position = skiff::core::Position { term: at.term, index: at.index };
+    assert_ne!(At::new(instance, position, at.time).random, token);
+}
+
+#[tokio::test]
 async fn a_lost_mark_can_be_cleared() {
     let network = MemoryNetwork::new();
     let dir = tempfile::tempdir().unwrap();

@@ -43,7 +43,7 @@ fn applied(world: &World) -> Index {
 #[test]
 fn an_idle_leader_appends_one_entry() {
     let without = world(false);
-    assert_eq!(level(&without), 0);
+    assert_eq!(level(&without), FEATURE_LEVEL);
     let mut with = world(true);
     assert_eq!(level(&with), FEATURE_LEVEL);
     with.run(60 * SECOND);

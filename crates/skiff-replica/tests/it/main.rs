@@ -31,6 +31,7 @@ mod replacement;
 mod requests;
 mod rescue;
 mod runs;
+mod secret;
 mod sessions;
 mod snapshot_policy;
 mod stalls;

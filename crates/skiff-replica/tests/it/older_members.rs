@@ -48,7 +48,7 @@ fn an_upgraded_member_refuses_the_others_and_names_both_routes() {
 
 #[test]
 fn an_old_node_cannot_join_although_the_level_in_use_allows_it() {
-    let mut world = World::of_three();
+    let mut world = old_cluster(MIN_PEER_LEVEL);
     let leader = world.elect();
     world.add("d", Spec { level: Some(6), ..Spec::peers(&[&leader]) });
     world.run(5 * SECOND);

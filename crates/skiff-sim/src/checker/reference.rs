@@ -47,6 +47,11 @@ impl Reference {
         }
     }
 
+    /// The feature level in the genesis of the recorded entries.
+    pub(crate) fn initial_level(&self) -> u32 {
+        self.initial_levels.get(&self.instance).copied().unwrap_or(0)
+    }
+
     /// Records entries that a node has applied.
     pub(crate) fn record(&mut self, instance: InstanceId, entries: &[Entry]) {
         self.instance = instance;
@@ -69,7 +74,7 @@ impl Reference {
         if index > self.last() || index <= GENESIS.index || (index < applied && !may_replay) {
             return Ok(None);
         }
-        let level = self.initial_levels.get(&self.instance).copied().unwrap_or(0);
+        let level = self.initial_level();
         // A state machine cannot go backwards, so an earlier state is replayed from the genesis.
         let mut applier = match self.applier.take().filter(|_| applied <= index) {
             Some(applier) => applier,

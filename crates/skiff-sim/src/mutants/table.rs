@@ -1031,4 +1031,16 @@ mutants! {
     /// On a full disk, a compaction shares its write with entries.
     CompactionAwaitsSpace("compaction-awaits-space", Clusters, "full_disk", "",
         "The node never frees its compacted entries."),
+    /// The leader that raises the feature level to 8 appends no secret.
+    RaiseWithoutSecret("raise-without-secret", Scenario("upgrade"), "secret", "",
+        "Random numbers stay predictable until the next election."),
+    /// A term starts with a plain no-op at feature level 8.
+    TermWithoutSecret("term-without-secret", Clusters, "secret", "",
+        "A new cluster's random numbers are predictable."),
+    /// Each secret entry replaces the cluster's secret.
+    LastSecretCounts("last-secret-counts", Clusters, "secret", "",
+        "A feed reports other random numbers than the commands had."),
+    /// A replay after a restart skips the secret entry.
+    SecretNotReplayed("secret-not-replayed", Clusters, "secret", "",
+        "A durable state machine draws other random numbers than its peers."),
 }

@@ -43,4 +43,6 @@ pub enum Feature {
     Rejections,
     /// Like `Rejections`, but a node takes part only from its first restart on, as after an upgrade.
     LateRejections,
+    /// Each node has feature level 7 until its first restart, as in a rolling upgrade from 0.1.3.
+    Upgrade,
 }

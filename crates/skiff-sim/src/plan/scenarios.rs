@@ -66,6 +66,7 @@ impl Scenario {
         Self { name: "finishing-task", make: finishing_task },
         Self { name: "full-after-install", make: full_after_install },
         Self { name: "moved-peers", make: moved_peers },
+        Self { name: "upgrade", make: upgrade },
     ];
 
     /// Looks up a scenario by name.
@@ -444,6 +445,15 @@ fn moved_peers(mut draft: Draft) -> Draft {
         .fault(START, wipe)
         .fault(START + LONG, Fault::Move { who: LEADER, down })
         .fault(START + 2 * LONG, Fault::Move { who: Who::Node(1), down })
+}
+
+/// All nodes restart with the next feature level, shortly before the commands.
+fn upgrade(mut draft: Draft) -> Draft {
+    for node in 0..3 {
+        let at = START - draft.random.u64(0..200 * MS);
+        draft = draft.fault(at, Fault::Crash { who: Who::Node(node), power: false, down: MS });
+    }
+    draft.with(Feature::Upgrade).calls(Request::Command)
 }
 
 /// A plan under construction.

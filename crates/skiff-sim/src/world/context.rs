@@ -85,6 +85,7 @@ impl<'w> Context<'w> {
     ) -> Self {
         let mut checkers = Checkers::new(plan.node_count());
         checkers.environments.are_expected = plan.has(Feature::Environment);
+        checkers.secrets.precede_commands = plan.knobs.noop;
         Self {
             plan,
             workload,

@@ -34,6 +34,9 @@ const STEP_MARGIN: u64 = 1_000_000;
 /// The same text as SQLite's for an immediate foreign key.
 const KEY_VIOLATED: &str = "FOREIGN KEY constraint failed";
 
+const INDEX_DIFFERS: &str = "an index lacks a row of its table, because one of its functions has \
+                             changed its meaning: run `REINDEX` in a command";
+
 pub(super) struct Command {
     pub(super) encoded: Bytes,
     /// The entry's index, time and random seed, which are the same on all nodes.
@@ -189,10 +192,11 @@ fn attempt<T>(
     writer.forget_last_changes()?;
     let rules = writer.catalog.rules.as_ref();
     // Without the rules, SQL sees the system's clock and has no step limit, and `random()` is
-    // SQLite's own, which ignores the seed.
+    // SQLite's own, which ignores `at`.
     let conditions = Conditions {
         time: rules.map(|rules| rules.time_of(at)),
-        seed: at.random,
+        at,
+        secret: writer.catalog.secret,
         step_limit: rules.and(step_limit),
         role: if writer.catalog.has_second_rules { role } else { Role::Earlier },
     };
@@ -273,10 +277,12 @@ fn finish(writer: &Writer, observed: &Observed) -> Fallible<Result<(), Rejection
 /// what the sandbox forbade, which explains a generic SQL error. `is_sealed` tells whether the
 /// database has a checksum that verifies its pages, as it does under the rules.
 fn reject(error: rusqlite::Error, denied: Option<String>, is_sealed: bool) -> Fallible<Rejection> {
-    // With verified pages, the disk is not the cause. Commands have given a full-text index wrong
-    // content, and have done so on every node.
-    if is_sealed && error.sqlite_extended_error_code() == Some(ffi::SQLITE_CORRUPT_VTAB) {
-        return Ok(Rejection::Sql(error.to_string()));
+    // With verified pages, the disk is not the cause. Commands or migrations have given an index
+    // wrong content, and have done so on every node.
+    match error.sqlite_extended_error_code().filter(|_| is_sealed) {
+        Some(ffi::SQLITE_CORRUPT_VTAB) => return Ok(Rejection::Sql(error.to_string())),
+        Some(ffi::SQLITE_CORRUPT_INDEX) => return Ok(Rejection::Sql(INDEX_DIFFERS.to_owned())),
+        _ => {}
     }
     Ok(match (Rejection::of(error)?, denied) {
         (Rejection::Sql(_), Some(what)) => Rejection::Forbidden(what),
@@ -291,8 +297,10 @@ pub(super) fn attempt_migration(
 ) -> Fallible<Attempt<()>> {
     // No hook would report a function that the step registers.
     writer.sandbox.taint();
-    let run = if writer.catalog.has_second_rules {
+    let run = if writer.catalog.has_third_rules() {
         Migration::run
+    } else if writer.catalog.has_second_rules {
+        Migration::run_before_third_rules
     } else {
         Migration::run_before_second_rules
     };

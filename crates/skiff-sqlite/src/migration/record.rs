@@ -44,7 +44,13 @@ pub(crate) fn last(db: &Connection) -> Result<Option<Run>> {
     run.optional()
 }
 
-pub(crate) fn add(db: &Connection, step: &Migration, at: At, has_succeeded: bool) -> Fallible {
+pub(crate) fn add(
+    db: &Connection,
+    step: &Migration,
+    fingerprint: Option<i64>,
+    at: At,
+    has_succeeded: bool,
+) -> Fallible {
     let previous = last(db)?.unwrap_or_default();
     let index = if previous.random == at.random {
         previous.index
@@ -59,14 +65,7 @@ pub(crate) fn add(db: &Connection, step: &Migration, at: At, has_succeeded: bool
     let hash = xxh3_64(parts.map(u64::to_le_bytes).as_flattened());
     db.execute(
         "INSERT INTO main.skiff_migration_runs VALUES (NULL, ?, ?, ?, ?, ?, ?)",
-        (
-            step.from,
-            step.to,
-            step.fingerprint(),
-            index.0,
-            at.random.cast_signed(),
-            hash.cast_signed(),
-        ),
+        (step.from, step.to, fingerprint, index.0, at.random.cast_signed(), hash.cast_signed()),
     )?;
     Ok(())
 }
@@ -76,15 +75,17 @@ pub(crate) fn check<A: Application>(db: &Connection) -> Fallible {
     if !has_table(db, NAME)? {
         return Ok(());
     }
-    let mut find = db.prepare(
-        "SELECT log_index FROM main.skiff_migration_runs
-         WHERE old = ? AND new = ? AND fingerprint IS NOT ?",
+    let mut select = db.prepare(
+        "SELECT log_index, fingerprint FROM main.skiff_migration_runs WHERE old = ? AND new = ?",
     )?;
     for step in A::MIGRATIONS {
         let Migration { from, to, .. } = *step;
-        let found = find.query_row((from, to, step.fingerprint()), |row| row.get(0));
-        if let Some(index) = found.optional()? {
-            return Err(Failure::EditedMigration { from, to, index: Index(index) });
+        let mut runs = select.query((from, to))?;
+        while let Some(run) = runs.next()? {
+            let (index, fingerprint) = run.try_into()?;
+            if !step.has_fingerprint(fingerprint) {
+                return Err(Failure::EditedMigration { from, to, index: Index(index) });
+            }
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ use std::{
 };
 
 use rusqlite::{Connection, Error, ErrorCode};
-use skiff::{At, internal::Environment};
+use skiff::{At, core::Secret, internal::Environment};
 
 use super::{Migration, STEP_LIMIT, first_version, next, violated_table};
 use crate::{
@@ -132,7 +132,10 @@ fn try_step(
     step_limit: u64,
     step: impl FnOnce(&Connection) -> rusqlite::Result<()>,
 ) -> Finding {
-    let conditions = Conditions { role, step_limit: Some(step_limit), ..Conditions::default() };
+    // With any secret, the step gets the third rules, which will apply once all members have it.
+    let secret = Some(Secret([0; 16]));
+    let conditions =
+        Conditions { role, secret, step_limit: Some(step_limit), ..Conditions::default() };
     writer.sandbox.taint();
     // A function may unwrap a row that the real database always has.
     let code = || catch_unwind(AssertUnwindSafe(|| step(&writer.db)));

@@ -11,7 +11,7 @@ use skiff::{
 };
 use skiff_replica::{
     Applier, Apply, ApplyError, Token,
-    core::{Entry, Payload},
+    core::{Entry, Payload, Secret},
 };
 use skiff_sqlite::{
     Application, DEFAULT_STEP_LIMIT, DEFAULT_WRITE_LIMIT, Migration, Rejection, Sqlite,
@@ -217,6 +217,11 @@ impl Log {
     pub(crate) fn first_environment(&mut self, machine_version: u32) {
         let unix_time = ORIGIN + self.0.len() as u64 * SECOND;
         self.append(Payload::Session(Environment { unix_time, machine_version }.encode()));
+    }
+
+    /// The first of these entries starts the third rules.
+    pub(crate) fn secret(&mut self, byte: u8) {
+        self.append(Payload::Secret(Secret([byte; 16])));
     }
 
     pub(crate) fn append(&mut self, payload: Payload) {

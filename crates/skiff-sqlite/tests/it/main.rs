@@ -25,4 +25,5 @@ mod recovery;
 mod rejections;
 mod scripts;
 mod space;
+mod third_rules;
 mod write_limit;

@@ -60,7 +60,7 @@ async fn the_level_in_use_rises_above_a_release_only_after_the_absent_member_ret
         }
 
         let c = start_demanding(root.path(), 2, &addresses).await;
-        wait_for_level(&c, 7).await;
+        wait_for_level(&c, skiff::FEATURE_LEVEL).await;
         Kind::Serde.submit(&addresses[2], COMMANDS + 2).await;
         for node in [&a, &b, &c] {
             assert_postings(node, COMMANDS + 3).await;

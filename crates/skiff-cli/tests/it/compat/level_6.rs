@@ -1,8 +1,5 @@
 //! The directory and the backup of a node that uses feature level 6, with environment entries before
 //! and after its snapshot.
-//!
-//! The tests open the data with a state machine that does not read its environment. That state
-//! machine never raises the level, so the level that it reports comes from the fixture.
 
 use std::path::Path;
 
@@ -11,7 +8,7 @@ use skiff::{At, Consistency, Node, Queries as _, Snapshots, StateMachine, backup
 
 use super::{
     ledger::{Ledger, Posting, posting},
-    run, unpack,
+    run, stored_level, unpack,
     write::output,
 };
 use crate::common::{TIMEOUT, eventually_async, free_address, path};
@@ -82,12 +79,13 @@ async fn start<M: Snapshots + Default>(dir: &Path) -> Node<M> {
     node
 }
 
-/// Asserts that the node uses level 6, has exactly the first `count` postings, and accepts the next.
+/// Asserts that the data has level 6, and that the node has exactly the first `count` postings
+/// and accepts the next.
 async fn assert_level_and_postings(dir: &Path, count: u8) {
+    assert_eq!(stored_level(dir), Some(6));
     let node = start::<Ledger>(dir).await;
     let found = node.read(Consistency::Linearizable, |ledger| ledger.query(())).await.unwrap();
     assert_eq!(found, (0..count).map(posting).collect::<Vec<_>>());
-    assert_eq!(node.status().await.feature_level_in_use, Some(6));
     assert_eq!(node.command(posting(count)).await.unwrap(), usize::from(count));
     node.stop().await.unwrap();
 }

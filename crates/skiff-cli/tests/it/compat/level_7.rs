@@ -22,7 +22,7 @@ use super::{
     ledger::{Ledger, Posting, posting},
     releases_since, run,
     scenario::{Kind, NAMES, Opaque, client},
-    unpack,
+    stored_level, unpack,
     write::output,
 };
 use crate::common::{TIMEOUT, eventually_async, free_address, output_text, path, skiff, such_that};
@@ -36,6 +36,7 @@ async fn directories_keep_their_record_of_rejections() {
         let root = unpack(release, "level-7");
         let written = fs::read(root.path().join("difference.json")).unwrap();
         let written: Comparison = serde_json::from_slice(&written).unwrap();
+        assert_eq!(stored_level(&root.path().join("a")), Some(7));
         let addresses = NAMES.map(|_| free_address());
         let mut nodes = Vec::new();
         for (node, name) in NAMES.iter().enumerate() {
@@ -46,7 +47,6 @@ async fn directories_keep_their_record_of_rejections() {
             node.ready_within(TIMEOUT).await.unwrap();
             let found = node.read(Consistency::Linearizable, |it| it.0.query(())).await.unwrap();
             assert_eq!(found, accepted(COMMANDS));
-            assert_eq!(node.status().await.feature_level_in_use, Some(7));
             assert_eq!(difference(node).await, written);
         }
         for node in nodes {
@@ -55,7 +55,6 @@ async fn directories_keep_their_record_of_rejections() {
     }
 }
 
-/// `Ledger` never raises the level, so the level that it reports comes from the fixture.
 #[tokio::test]
 async fn a_backup_keeps_feature_level_7() {
     for release in releases_since("2bbf032") {
@@ -64,12 +63,12 @@ async fn a_backup_keeps_feature_level_7() {
         let address = free_address();
         let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
         skiff::backup::restore::<Ledger>(&root.path().join("backup"), &dir, &restore).unwrap();
+        assert_eq!(stored_level(&dir), Some(7));
         let node = Node::builder().state_machine(Ledger::default()).data_dir(dir).listen(address);
         let node = node.command_timeout(TIMEOUT).start().await.unwrap();
         node.ready_within(TIMEOUT).await.unwrap();
         let found = node.read(Consistency::Linearizable, |ledger| ledger.query(())).await.unwrap();
         assert_eq!(found, accepted(IN_BACKUP));
-        assert_eq!(node.status().await.feature_level_in_use, Some(7));
         assert_eq!(node.command(posting(1)).await.unwrap(), found.len());
         node.stop().await.unwrap();
     }

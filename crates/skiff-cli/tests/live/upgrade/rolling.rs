@@ -1,5 +1,5 @@
-//! A cluster of a release that can run beside this tree is upgraded node by node, under load, and
-//! rolled back in the same way.
+//! A cluster of a release that can run beside this tree is upgraded node by node, under load. The
+//! first attempt is rolled back before its last node, whose upgrade would raise the feature level.
 
 #[path = "../../common/findings.rs"]
 mod findings;
@@ -18,27 +18,29 @@ fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
     let current = OsStr::new(SKIFF);
     let mut cluster = Cluster::bootstrapped_from(released.clone().into(), 3, options, None);
     let clients = cluster.clients_with_long_timeout();
-    for (from, to) in [(&*released, current), (current, &*released)] {
-        for node in 0..3 {
+    for (to, nodes) in [(current, 0..2), (&*released, 0..2), (current, 0..3)] {
+        for node in nodes {
             cluster.program = to.into();
             restart_behind(&mut cluster, node);
             cluster.transfer(node);
             if node < 2 {
-                // A follower catches up from a leader with the other program, and then leads.
-                cluster.program = from.into();
+                // The last node catches up from that leader, and then leads.
+                cluster.program = released.clone().into();
                 restart_behind(&mut cluster, 2);
                 cluster.transfer(2);
-                let [older, newer] = if to == current { [2, 0] } else { [0, 2] };
+            }
+            if node == 0 {
+                let [older, newer] = if to == current { [2, 0] } else { [0, 1] };
                 assert_doctor_names_older_node(&cluster, older, newer);
             }
             // The released client compares the state machines of both versions.
             run(&released, &["compare", "--nodes", cluster.address(node)]);
         }
-        findings::healthy(&["--nodes", cluster.address(0)]);
         cluster.history.wait_for_more(200);
     }
+    findings::healthy(&["--nodes", cluster.address(0)]);
     let failed = cluster.history.failed();
-    cluster.verify(clients, "three nodes upgraded and rolled back one by one");
+    cluster.verify(clients, "three nodes upgraded one by one, after a rollback");
     assert!(failed.is_empty(), "{} failed: {:?}", failed.len(), failed.last());
 }
 
@@ -51,9 +53,10 @@ fn a_rolling_upgrade_and_its_rollback_keep_the_nodes_of_an_etcd_cluster_equal() 
     let peers = cluster.peers.join(",");
     let mut roles = Vec::new();
     cluster.write(3);
-    for (from, to) in [(&*released, current), (current, &*released)] {
-        // As above, `n2` catches up from each leader with the other program, and then leads.
-        for (node, program) in [(0, to), (2, from), (1, to), (2, from), (2, to)] {
+    let old = &*released;
+    for (to, last) in [(current, old), (old, old), (current, current)] {
+        // As above, `n2` catches up from each leader, and then leads.
+        for (node, program) in [(0, to), (2, old), (1, to), (2, last)] {
             cluster.stop(node);
             cluster.write(7);
             cluster.start(node, program);

@@ -114,8 +114,8 @@ async fn the_state_machine_of_a_running_node_is_not_opened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_instance_inherits_the_feature_level_of_feed_holds() {
-    for (has_hold, takes_snapshot, level) in [(false, true, 0), (true, false, 5), (true, true, 5)] {
+async fn a_new_instance_inherits_the_feature_level() {
+    for (has_hold, takes_snapshot) in [(false, true), (true, false), (true, true)] {
         let host = Host::new("a", &MemoryNetwork::new());
         let node = host.builder().snapshots_on_demand(false).bootstrap().start().await.unwrap();
         add(&node, 1).await;
@@ -127,7 +127,7 @@ async fn a_new_instance_inherits_the_feature_level_of_feed_holds() {
         }
         node.stop().await.unwrap();
         Recovery::new(host.dir()).plan().unwrap().execute().unwrap();
-        assert_eq!(host.snapshots().pop().unwrap().membership.level, level);
+        assert_eq!(host.snapshots().pop().unwrap().membership.level, skiff::FEATURE_LEVEL);
         *host.engine.data() = Data::default();
         holds(&host.builder().start().await.unwrap(), 1).await;
     }

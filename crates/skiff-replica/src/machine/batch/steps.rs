@@ -2,7 +2,7 @@
 //! in several transactions. Internal; not a stable API.
 
 use bytes::Bytes;
-use skiff_core::{Index, Payload};
+use skiff_core::{Index, Payload, Secret};
 
 use super::Batch;
 use crate::{
@@ -31,10 +31,18 @@ pub enum Step {
         /// The entry's position and time.
         at: At,
     },
+    /// The cluster's first secret, at which the rules of feature level 8 start. Needs no response.
+    Secret {
+        /// The secret.
+        secret: Secret,
+        /// The entry's position and time.
+        at: At,
+    },
 }
 
 impl<M: StateMachine> Batch<'_, M> {
-    /// Like [`next_command`](Self::next_command), but also returns environment entries.
+    /// Like [`next_command`](Self::next_command), but also returns environment entries and the
+    /// first secret.
     #[doc(hidden)]
     pub fn next_step(&mut self) -> Result<Option<Step>, MachineError> {
         if let Some(failure) = &self.progress.failed {
@@ -46,8 +54,11 @@ impl<M: StateMachine> Batch<'_, M> {
     fn take_step(&mut self) -> Result<Option<Step>, MachineError> {
         self.ensure_answered()?;
         while let Some(entry) = self.entries.next(&mut self.progress.last) {
-            if let Payload::Secret(secret) = entry.payload {
+            if let Payload::Secret(secret) = entry.payload
+                && self.sessions.secret().is_none()
+            {
                 self.sessions.offer_secret(entry.index, secret);
+                return Ok(Some(Step::Secret { secret, at: self.context_of(entry) }));
             }
             let (Payload::Command(bytes) | Payload::Session(bytes)) = &entry.payload else {
                 continue;

@@ -167,6 +167,11 @@ impl World {
         self.start(name);
     }
 
+    /// The session table of a running node.
+    pub(crate) fn sessions(&self, name: &str) -> &skiff_replica::Sessions {
+        self.nodes[name].running.as_ref().expect("the node runs").applier.sessions()
+    }
+
     /// Crashes the node and empties its directory.
     pub(crate) fn wipe(&mut self, name: &str) {
         self.crash(name);

@@ -54,6 +54,10 @@ impl SimPlan {
             2 | 3 => _ = self.features.insert(Feature::LateRejections),
             _ => {}
         }
+        // A learner joins later, so the others may have left its level behind by then.
+        if self.knobs.learner.is_none() && one_in(&mut stream(self.seed, 88), 3) {
+            self.features.insert(Feature::Upgrade);
+        }
         if self.knobs.marks.is_some() && one_in(&mut stream(self.seed, 49), 8) {
             self.features.insert(Feature::PostponedCheckpoints);
         }

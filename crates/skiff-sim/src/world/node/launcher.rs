@@ -96,6 +96,9 @@ impl Launcher<'_> {
         settings.writes_environment = self.plan.has(Feature::Environment);
         settings.compares_rejections = self.plan.has(Feature::Rejections)
             || (self.plan.has(Feature::LateRejections) && self.starts > 1);
+        if self.plan.has(Feature::Upgrade) && self.starts == 1 {
+            settings.feature_level = skiff_replica::MIN_PEER_LEVEL;
+        }
         let start = start.or_lost(OnLostData::Mend);
         Replica::new(self.now, settings, start).map_err(|error| error.to_string())
     }

@@ -323,6 +323,11 @@ impl Machine {
             cx.checkers.strict("sessions", verdict)?;
         }
         cx.reference.record(host.replica.identity().instance.unwrap_or_default(), &apply.entries);
+        let verdict = cx.checkers.secrets.applied(&apply.entries, cx.reference.initial_level());
+        cx.checkers.strict("secret", verdict)?;
+        let secret = self.applier.sessions().secret();
+        let verdict = cx.checkers.secrets.table(self.applier.sessions_at(), secret);
+        cx.checkers.strict("secret", verdict)?;
         // Commands and session entries have separate lists of results, each in log order.
         let mut responses = responses.into_iter();
         let mut answers = answers.into_iter();
