@@ -17,6 +17,8 @@ mod snapshots;
 mod stateless;
 mod view;
 
+use std::hash::Hasher;
+
 pub use applier::{Applier, ApplyError, StartedDigest, StartedQuery};
 pub use batch::{Answer, Batch, Step};
 pub(crate) use batch::{IsOverdue, Progress, Remaining};
@@ -282,9 +284,12 @@ fn keyed_hash(secret: &Secret, instance: InstanceId, position: Position) -> u64 
     // A restored cluster has its backup's secret, but a new family (see `lineage`). A recovered
     // one keeps the family, because it applies the old log again.
     let [low, high] = halves(instance.0);
-    let message = [position.index.0, position.term.0 ^ low ^ high].map(u64::to_le_bytes);
     let [key_low, key_high] = halves(u128::from_le_bytes(secret.0));
-    SipHasher24::new_with_keys(key_low, key_high).hash(message.as_flattened())
+    // The compiler can drop these calls if the result is unused, but not one of `hash` on bytes.
+    let mut hasher = SipHasher24::new_with_keys(key_low, key_high);
+    hasher.write_u64(position.index.0.to_le());
+    hasher.write_u64((position.term.0 ^ low ^ high).to_le());
+    hasher.finish()
 }
 
 /// The number of a command that precedes the secret: two MurmurHash3 finalizer rounds.

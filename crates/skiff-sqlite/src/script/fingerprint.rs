@@ -102,6 +102,9 @@ mod tests {
 
     #[test]
     fn fingerprints_are_stable() {
-        assert_eq!([earlier("SELECT 'a''b';"), current("SELECT 'a''b';")], [0, 0]);
+        assert_eq!(
+            [earlier("SELECT 'a''b';"), current("SELECT 'a''b';")],
+            [15_984_585_154_362_005_516, 5_081_530_791_987_879_602]
+        );
     }
 }
