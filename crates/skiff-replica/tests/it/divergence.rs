@@ -255,7 +255,7 @@ fn comparison_requires_every_member_to_support_its_feature_level() {
     world.spec("c").level = Some(1);
     world.start("c");
     world.run(10 * MS);
-    let expected = StartError::TooOld { knows: 1, needs: 2 };
+    let expected = StartError::TooOld { knows: 1, needs: skiff_replica::FEATURE_LEVEL };
     assert_eq!(world.stopped("c"), Some(&Err(ReplicaError::Start(expected))));
 }
 

@@ -4,7 +4,7 @@ use std::iter;
 
 use bytes::Bytes;
 use skiff_replica::{
-    CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, Token,
+    CommandMode, Encoded, Input, Instant, Job, LocalCommand, LocalRequest, MIN_PEER_LEVEL, Token,
     storage::DiskSpace,
 };
 
@@ -42,6 +42,8 @@ fn outcomes(case: &Case, is_run: bool) -> (bool, Vec<Job>) {
         let command_bytes = Some(1 << 20);
         let mut spec = Spec { padded: case.padded, command_bytes, ..Spec::peers(&names) };
         spec.settings.quota_bytes = case.quota;
+        // Only a cluster below level 8 may have to raise its level for an extended command.
+        spec.level = Some(MIN_PEER_LEVEL);
         world.add(name, spec);
     }
     let leader = world.elect();

@@ -3,7 +3,8 @@
 use std::error::Error;
 
 use skiff_replica::{
-    Apply, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Token, is_remote,
+    Apply, FeedResult, FeedTask, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Token,
+    is_remote,
 };
 use skiff_wal::{Opened, disk::sim::SimDisk};
 
@@ -36,7 +37,9 @@ struct PendingWrite {
 
 impl Standalone {
     pub(crate) fn new(launcher: &Launcher<'_>, opened: Opened<SimDisk>) -> Fallible<Self> {
-        let process = Process::new(launcher, opened.into(), &Store::default())?;
+        let mut process = Process::new(launcher, opened.into(), &Store::default())?;
+        // Until it knows the holds, a replica keeps its log for them, and does not sleep.
+        process.replica.notify(launcher.now, Notice::FeedHolds(Vec::new()));
         Ok(Self {
             process,
             now: launcher.now,
@@ -135,6 +138,10 @@ impl Standalone {
                 return Ok(process.run_snapshot_job(&SnapshotJob::StoreChunk(chunk)));
             }
             Job::ForgetPieces => return Ok(process.run_snapshot_job(&SnapshotJob::DiscardChunks)),
+            // This process has no store for the copy of a held feed.
+            Job::Feed(task) if matches!(*task, FeedTask::List { .. }) => {
+                Input::FeedTaskDone(FeedResult::Listed(None))
+            }
             job => return Ok(process.run_log_job(&job)),
         }))
     }
