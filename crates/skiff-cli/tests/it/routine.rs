@@ -195,7 +195,7 @@ fn the_version_and_its_metric_name_the_commit_and_the_formats() {
     let printed = site.run("--version").stdout;
     assert_eq!(printed, format!("skiff {version} (commit {commit}, {formats})\n").as_bytes());
     let (_server, metrics) = serve(&site, "--dev");
-    let formats = r#"disk_format="2",snapshot_format="1",wire_format="1",feature_level="7""#;
+    let formats = r#"disk_format="2",snapshot_format="1",wire_format="1",feature_level="8""#;
     let line =
         format!(r#"process_build_info{{version="{version}",commit="{commit}",{formats}}} 1"#);
     eventually("the metric", || ask(&metrics, "GET", "/metrics").1.contains(&line));
