@@ -96,13 +96,23 @@ pub(crate) struct Local {
     pub(crate) timeouts: Timeouts,
     pub(crate) identity: Identity,
     pub(crate) now: Instant,
+    /// Whether any command had a field that this program would drop. Until then, routing need not
+    /// decode each command a second time to look for such a field.
+    pub(crate) has_seen_dropped_field: bool,
     jobs: VecDeque<Job>,
 }
 
 impl Local {
     pub(crate) fn new(now: Instant, settings: Settings, identity: Identity) -> Self {
         let timeouts = Timeouts::new(settings.core.max_election_timeout);
-        Self { settings, timeouts, identity, now, jobs: VecDeque::new() }
+        Self {
+            settings,
+            timeouts,
+            identity,
+            now,
+            has_seen_dropped_field: false,
+            jobs: VecDeque::new(),
+        }
     }
 
     pub(crate) fn push(&mut self, job: Job) {

@@ -15,6 +15,7 @@ mod replay;
 mod results;
 mod snapshots;
 mod stateless;
+mod strictness;
 mod view;
 
 use std::hash::Hasher;
@@ -36,6 +37,7 @@ use skiff_core::{Index, LogTime, Position, Secret, Term};
 use skiff_storage::InstanceId;
 pub use snapshots::{CommitReader, DeferredDigest, DigestJob, SnapshotWriter, Snapshots};
 pub use stateless::Stateless;
+pub(crate) use strictness::{Strictness, strict_version};
 
 use crate::sessions::ClusterSecret;
 
@@ -109,14 +111,16 @@ pub trait StateMachine: Send + Sync + 'static {
     const IS_REJECTION: Option<fn(&Self::Response) -> bool> = None;
 
     /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
+    /// So is serde data of this version with a field whose value decoding would drop.
     const VERSION: u32 = 0;
 
     /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily
     /// takes memory for the encoded snapshot and for a second copy of the state.
     ///
     /// With `false`, the state is streamed as plain MessagePack, unchecked. That is safe only if
-    /// its type guarantees a round trip for every value, as a map from strings to bytes does. Has
-    /// no effect on a state machine that implements [`Snapshots`] itself.
+    /// its type guarantees a round trip for every value, as a map from strings to bytes does. A
+    /// snapshot above 16 MiB is then also restored without the search for dropped fields. Has no
+    /// effect on a state machine that implements [`Snapshots`] itself.
     const VERIFY_SNAPSHOTS: bool = true;
 
     /// Whether each serde response and query answer is decoded before it is sent.

@@ -13,6 +13,7 @@
 //! response can therefore race without the caller getting both.
 
 mod deadlines;
+pub(crate) mod fields;
 mod forwarding;
 mod order;
 mod outcome;

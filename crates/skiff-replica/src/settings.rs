@@ -17,8 +17,9 @@ use crate::{
     types::{GENESIS_BYTES, catch},
 };
 
-/// Checks that bytes are a valid command for the state machine, before they enter the log.
-pub type CommandCheck = fn(&Bytes) -> Result<(), String>;
+/// Checks that bytes are a valid command for the state machine, before they enter the log. Names a
+/// field whose value decoding would drop, if there is one.
+pub type CommandCheck = fn(&Bytes) -> Result<Option<String>, String>;
 
 /// The settings of one replica.
 #[derive(Clone, Debug)]
@@ -56,6 +57,8 @@ pub struct Settings {
     pub machine: MachineFormat,
     /// Checks every command before it is forwarded or appended.
     pub check: CommandCheck,
+    /// Whether `check` can report a dropped field.
+    pub skips_fields: bool,
     /// Describes a command. It decodes the command, so the common path avoids it.
     pub classify: fn(&Bytes) -> CommandClass,
     /// Whether a command has an extended encoding, which raises the feature level in use to 3.
@@ -231,6 +234,7 @@ impl Settings {
             fresh_node: NodeId(instance_seed.rotate_left(64)),
             machine: MachineFormat::of::<M>(),
             check: check::<M::Command>,
+            skips_fields: M::Command::SKIPS_FIELDS,
             classify: classify::<M>,
             is_extended: M::Command::is_extended,
             genesis_bytes: GENESIS_BYTES,
@@ -279,8 +283,8 @@ impl Settings {
 }
 
 /// Validates a command. The bytes are untrusted, so a panic in the decoder only rejects them.
-fn check<C: Encoded>(bytes: &Bytes) -> Result<(), String> {
-    catch(|| Ok(C::check(bytes)?)).map_err(|error| error.reason)
+fn check<C: Encoded>(bytes: &Bytes) -> Result<Option<String>, String> {
+    catch(|| Ok(C::check_fields(bytes)?)).map_err(|error| error.reason)
 }
 
 /// The state machine's description of a command.

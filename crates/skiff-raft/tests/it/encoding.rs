@@ -1,6 +1,7 @@
 //! Commands and responses that fail to encode or decode.
 
 mod depth;
+mod dropped;
 mod responses;
 mod round_trips;
 mod skipped;

@@ -16,6 +16,7 @@ mod checkpoints;
 mod defaults;
 mod deployment;
 mod divergence;
+mod dropped_fields;
 mod durable;
 mod encoding;
 mod engines;

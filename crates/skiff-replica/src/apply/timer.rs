@@ -19,7 +19,7 @@ use crate::{
     error::CommandError,
     event::Event,
     local::{Local, MILLISECOND},
-    requests::validation,
+    requests::{fields, validation},
     sessions::Proposal,
 };
 
@@ -160,7 +160,7 @@ impl Timer {
         let proposal = Proposal::Command(command.clone());
         let raft = &mut member.raft;
         // The command has no caller and bypasses routing, so it is checked here.
-        let refused = validation::check_payload(Token::ZERO, &proposal, &cx.local)
+        let refused = validation::check_payload(Token::ZERO, &proposal, &mut cx.local)
             .or_else(|| validation::check_space(&proposal, raft, cx.space(), cx.links(), &cx.local))
             .or_else(|| {
                 validation::check_versions(&proposal, raft.membership(), &cx.peers, &cx.local)
@@ -168,7 +168,9 @@ impl Timer {
         if let Some(refused) = refused {
             self.report(CommandError::from(refused).to_string(), &mut cx.local);
             return false;
-        } else if validation::awaits_feature_level(&proposal, raft, &cx.local) {
+        } else if validation::awaits_feature_level(&proposal, raft, &cx.local)
+            || fields::awaits_own_version(raft, cx)
+        {
             return false;
         }
         let Some(position) = member.append(Token::ZERO, Payload::Command(command), &cx.local)

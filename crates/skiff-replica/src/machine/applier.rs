@@ -19,7 +19,7 @@ use thiserror::Error;
 use super::{
     Answer, At, Batch, Checkpoint, DeferredAnswer, DigestJob, Emitted, Encoded, IsOverdue,
     MachineResults, Opened, Progress, Queries, Remaining, ResultsKey, SnapshotWriter, Snapshots,
-    StateDigest, Stored,
+    StateDigest, Stored, Strictness,
     chunks::prefix,
     encode_command,
     replay::{Replay, command_of},
@@ -46,6 +46,8 @@ pub struct Applier<M> {
     sessions_at: Index,
     /// What the entries after `sessions_at` did, until they are replayed.
     replay: Replay,
+    /// Whether the command after `sessions_at` is strict.
+    strictness: Strictness,
     /// The results of session entries, until the driver takes them.
     answers: Vec<Answer>,
     /// The session entries of the last batch that executed no command.
@@ -85,6 +87,7 @@ impl<M: Snapshots> Applier<M> {
             sessions: Sessions::default(),
             sessions_at: Index::ZERO,
             replay: Replay::default(),
+            strictness: Strictness::lenient(M::VERSION),
             answers: Vec::new(),
             unexecuted: Vec::new(),
             emitted: Vec::new(),
@@ -104,6 +107,7 @@ impl<M: Snapshots> Applier<M> {
         self.instance = mark.instance;
         self.sessions_at = mark.position.index;
         self.applied = mark.position.index;
+        self.strictness.adopt(&mark.membership);
         self.sessions = Sessions::decode(&mark.sessions)?;
         Self::drop_unmaintained_record(&mut self.sessions);
         for one in stored {
@@ -388,8 +392,12 @@ impl<M: Snapshots> Applier<M> {
         let waiting = &tokens[known..];
         let answered = responses.len();
         // `apply_batch` takes the batch by value, so the batch records its work in `progress`.
-        let mut progress =
-            Progress { last: last.position(), current: self.applied, ..Progress::default() };
+        let mut progress = Progress {
+            last: last.position(),
+            current: self.applied,
+            strictness: self.strictness,
+            ..Progress::default()
+        };
         let machine = &mut self.machine;
         let sessions = &mut self.sessions;
         let remaining = Remaining::new(entries, is_overdue);
@@ -421,9 +429,10 @@ impl<M: Snapshots> Applier<M> {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError::new(current, reason));
         }
-        // The state machine need not have taken a secret entry that follows the last command.
+        // The state machine need not have taken a secret or membership that follows the last command.
         if !run.is_uniform() {
             for entry in entries {
+                self.strictness.pass(entry);
                 if let Payload::Secret(secret) = entry.payload {
                     self.sessions.offer_secret(entry.index, secret);
                 }
@@ -448,6 +457,7 @@ impl<M: Snapshots> Applier<M> {
     fn replay(&mut self, stored: &[Entry]) -> Result<(), ApplyError> {
         for entry in stored.iter().filter(|entry| entry.index > self.sessions_at) {
             let index = entry.index;
+            self.strictness.pass(entry);
             self.emitted.extend(self.replay.take_items(index).map(|items| (index, items)));
             let is_executed = self.replay.update(&mut self.sessions, entry);
             if !is_executed.map_err(|error| ApplyError { index, cause: error.into() })? {
@@ -559,6 +569,7 @@ impl<M: Snapshots> Applier<M> {
     ) -> Result<(), MachineError> {
         let instance = mark.instance;
         let applied = mark.position.index;
+        self.strictness.adopt(&mark.membership);
         let mut from = from;
         let machine = &mut self.machine;
         let mut sessions = Sessions::default();

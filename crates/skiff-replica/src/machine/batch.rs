@@ -22,7 +22,7 @@ use skiff_storage::InstanceId;
 
 pub(crate) use self::remaining::{IsOverdue, Remaining};
 pub use self::steps::Step;
-use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, emit::ItemWriter};
+use super::{At, Emitted, Emitter, Encoded, StateMachine, Stored, Strictness, emit::ItemWriter};
 use crate::{
     error::{Outcome, Refused},
     sessions::{
@@ -81,6 +81,8 @@ pub(crate) struct Progress {
     pub(crate) last: Position,
     /// The command or session entry taken last; before the first, the applied index.
     pub(crate) current: Index,
+    /// Whether the next command is strict.
+    pub(crate) strictness: Strictness,
     /// A session command that was taken and still needs a response.
     pub(crate) pending: Option<PendingCommand>,
     /// The results of the session entries.
@@ -265,21 +267,22 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             let command = match &entry.payload {
                 Payload::Command(bytes) => {
                     self.progress.current = entry.index;
-                    M::Command::decode(bytes)?
+                    self.progress.strictness.decode(bytes)?
                 }
                 Payload::Session(bytes) => {
                     self.progress.current = entry.index;
                     let Some(bytes) = self.apply_session_entry(entry, bytes)? else { continue };
-                    M::Command::decode(&bytes)?
+                    self.progress.strictness.decode(&bytes)?
                 }
                 Payload::Secret(secret) => {
                     self.sessions.offer_secret(entry.index, *secret);
                     continue;
                 }
-                Payload::Noop
-                | Payload::Membership(_)
-                | Payload::Digest
-                | Payload::Unknown { .. } => continue,
+                Payload::Membership(members) => {
+                    self.progress.strictness.adopt(members);
+                    continue;
+                }
+                Payload::Noop | Payload::Digest | Payload::Unknown { .. } => continue,
             };
             if M::EMITS {
                 self.progress.taken.push(entry.index);
@@ -348,7 +351,8 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         {
             self.entries.skip();
             self.progress.current = entry.index;
-            let command = M::Command::decode(bytes).map_err(|error| self.fail(error.into()))?;
+            let command = self.progress.strictness.decode(bytes);
+            let command = command.map_err(|error| self.fail(error.into()))?;
             let at = self.context_of(entry);
             let response = machine.apply_and_emit(command, at, &mut Emitter::default());
             self.note_rejection(&response);

@@ -4,8 +4,10 @@
 //! returns the first that reads back unchanged. The first is what `rmp_serde::to_vec_named` writes.
 
 mod depth;
+mod dropped;
 mod form;
 mod hasher;
+mod parts;
 mod reader;
 mod shape;
 mod writer;
@@ -15,6 +17,7 @@ use std::fmt::Display;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
+pub(super) use self::dropped::Decoded;
 pub(crate) use self::form::is_extended;
 pub(super) use self::hasher::{Sample, sample};
 use self::{
@@ -49,6 +52,10 @@ pub(super) enum Problem {
         "encoding would change the value: a `{0}` decodes with other variants, fields or elements; look for an untagged enum in which an earlier variant also matches, a flattened `Option`, a `default` that disagrees with `skip_serializing_if`, or a `skip_deserializing` field (use `skip` instead)"
     )]
     Changed(&'static str),
+    #[error(
+        "encoding would lose the field `{0}`: `Serialize` writes it only for some values, and `Deserialize` skips it; read the field, or call `skip_field` when it is omitted"
+    )]
+    Dropped(String),
     #[error("{0}")]
     Other(String),
 }
@@ -73,9 +80,16 @@ impl Problem {
     }
 }
 
+/// Whether the reader of a value may refuse a field that it would drop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Strict,
+    Lenient,
+}
+
 /// Encodes a command, response, query or answer. The result passes [`check`].
 pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>> {
-    encode_within(value, Limits::MESSAGE)
+    encode_within(value, Limits::MESSAGE, Reading::Strict)
 }
 
 /// Encodes a response or answer, so that callers of every feature level can [`decode`] it.
@@ -90,7 +104,7 @@ pub(super) fn encode_response<T: Serialize + DeserializeOwned>(
     if !verify {
         return plain();
     }
-    let bytes = encode(value)?;
+    let bytes = encode_within(value, Limits::MESSAGE, Reading::Lenient)?;
     match is_extended(&bytes).then(plain) {
         Some(Ok(plain)) => Ok(form::with_fallback(&plain, &bytes)),
         _ => Ok(bytes),
@@ -109,11 +123,32 @@ pub(super) fn check<T: DeserializeOwned>(bytes: &[u8]) -> Result<()> {
     })
 }
 
+/// Like [`check`], but also names a field that decoding would drop.
+pub(super) fn check_fields<T: Serialize + DeserializeOwned + Send>(
+    bytes: &[u8],
+) -> Result<Option<String>> {
+    Ok(dropped::decode::<T>(bytes, Limits::MESSAGE, true)?.dropped)
+}
+
+/// Like [`decode`] for a command, but also names a dropped field.
+pub(super) fn decode_fields<T: Serialize + DeserializeOwned + Send>(
+    bytes: &[u8],
+) -> Result<Decoded<T>> {
+    dropped::decode(bytes, Limits::MESSAGE.stored(), false)
+}
+
+/// Like [`decode_state`], but also names a dropped field.
+pub(super) fn decode_state_fields<T: Serialize + DeserializeOwned + Send>(
+    bytes: &[u8],
+) -> Result<Decoded<T>> {
+    dropped::decode(bytes, Limits::STATE.stored(), false)
+}
+
 /// Encodes the state of a state machine. [`decode_state`] accepts the result.
 pub(super) fn encode_state<T: Serialize + DeserializeOwned + Sync>(state: &T) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     with_enough_stack(Limits::STATE, &mut |limits| {
-        bytes = encode_within(state, limits)?;
+        bytes = encode_within(state, limits, Reading::Strict)?;
         Ok(())
     })?;
     Ok(bytes)
@@ -168,8 +203,12 @@ fn with_enough_stack(
     }
 }
 
-fn encode_within<T: Serialize + DeserializeOwned>(value: &T, limits: Limits) -> Result<Vec<u8>> {
-    first_form(&|form| encode_as(value, form, limits))
+fn encode_within<T: Serialize + DeserializeOwned>(
+    value: &T,
+    limits: Limits,
+    reading: Reading,
+) -> Result<Vec<u8>> {
+    first_form(&|form| encode_as(value, form, limits, reading))
 }
 
 /// Returns the first successful attempt. An attempt returns `None` if its form cannot help.
@@ -180,6 +219,8 @@ fn first_form(attempt: &dyn Fn(Form) -> Result<Option<Vec<u8>>>) -> Result<Vec<u
             Ok(Some(bytes)) => return Ok(bytes),
             Ok(None) => {}
             Err(problem) if problem.is_limit() => return Err(problem),
+            // Every form would lose that field.
+            Err(problem) if matches!(*problem, Problem::Dropped(_)) => return Err(problem),
             // The plain form may fail first on a part of the value that is not at fault.
             Err(problem) if reported.is_none() || form == Form::READABLE => {
                 reported = Some(problem);
@@ -194,6 +235,7 @@ fn encode_as<T: Serialize + DeserializeOwned>(
     value: &T,
     form: Form,
     limits: Limits,
+    reading: Reading,
 ) -> Result<Option<Vec<u8>>> {
     let Some(written) = writer::write(value, form, limits)? else { return Ok(None) };
     let mut decoded = None;
@@ -203,6 +245,12 @@ fn encode_as<T: Serialize + DeserializeOwned>(
         // Otherwise the type asked for each part by its type and received what it had written.
         if observed.guessed_types || written.is_ambiguous {
             decoded = Some(shape(&copy, Scope::default(), limits)?.hash);
+        } else if observed.skipped_values
+            && reading == Reading::Strict
+            && let Some(name) = dropped::find(&copy, &written.bytes, limits)?
+        {
+            // Once these bytes were stored, every node would stop on them.
+            return Err(Problem::Dropped(name).into());
         }
         Ok(())
     })?;

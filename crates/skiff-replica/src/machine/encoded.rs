@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::codec;
+use super::{
+    codec::{self, Decoded},
+    strictness::dropped_field,
+};
 use crate::types::{MachineError, Malformed, catch};
 
 /// A value that can be sent and stored as bytes.
@@ -40,6 +43,22 @@ pub trait Encoded: Sized + Send + 'static {
         Self::check(bytes).and_then(|()| Self::decode(bytes))
     }
 
+    /// Whether [`decode`](Self::decode) may skip fields, which the next two functions then find.
+    #[doc(hidden)]
+    const SKIPS_FIELDS: bool = false;
+
+    /// Like [`check`](Self::check), but also names a field whose value decoding would drop.
+    #[doc(hidden)]
+    fn check_fields(bytes: &Bytes) -> Result<Option<String>, Malformed> {
+        Self::check(bytes).map(|()| None)
+    }
+
+    /// Decodes a stored command, unless that would drop the value of a field.
+    #[doc(hidden)]
+    fn decode_strict(bytes: &Bytes) -> Result<Self, Malformed> {
+        Self::decode(bytes)
+    }
+
     /// Whether every result of [`encode`](Self::encode) is known to pass [`check`](Self::check).
     #[doc(hidden)]
     const ENCODE_CHECKS: bool = false;
@@ -68,6 +87,7 @@ pub trait Encoded: Sized + Send + 'static {
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
     const ENCODE_CHECKS: bool = true;
+    const SKIPS_FIELDS: bool = true;
 
     fn encode(&self) -> Result<Bytes, Malformed> {
         // Encoding runs `Deserialize` too, whose panic must not stop the node that responds.
@@ -90,6 +110,18 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
 
     fn decode_checked(bytes: &Bytes) -> Result<Self, Malformed> {
         codec::decode_checked(bytes).map_err(Malformed::new)
+    }
+
+    fn check_fields(bytes: &Bytes) -> Result<Option<String>, Malformed> {
+        codec::check_fields::<Self>(bytes).map_err(Malformed::new)
+    }
+
+    fn decode_strict(bytes: &Bytes) -> Result<Self, Malformed> {
+        let Decoded { value, dropped } = codec::decode_fields(bytes).map_err(Malformed::new)?;
+        match dropped {
+            Some(name) => Err(dropped_field("command", &name)),
+            None => Ok(value),
+        }
     }
 
     fn is_extended(bytes: &Bytes) -> bool {

@@ -12,12 +12,16 @@ use serde::{Serialize, de::DeserializeOwned};
 use skiff_core::Index;
 
 use super::{
-    At, Batch, Checkpoint, MigrationOutcome, Opened, StateDigest, StateMachine, codec, view::View,
+    At, Batch, Checkpoint, MigrationOutcome, Opened, StateDigest, StateMachine, codec, strictness,
+    view::View,
 };
 use crate::types::MachineError;
 
 /// The [`Snapshots::CODEC`] of a serde state.
 const SERDE_CODEC: &str = "msgpack-named";
+/// Without `VERIFY_SNAPSHOTS`, a larger state is restored as a stream, which cannot be searched for
+/// dropped fields.
+const UNSTREAMED_BYTES_MAX: usize = 16 << 20;
 
 thread_local! {
     /// Set by the default [`Snapshots::checkpoint`], whose result cannot say that it stored nothing.
@@ -234,13 +238,14 @@ impl<M: StateMachine + Clone + Serialize + DeserializeOwned> Snapshots for M {
         &mut self,
         from: &mut dyn Read,
         version: u32,
-        _: Checkpoint,
+        mark: Checkpoint,
     ) -> Result<(), MachineError> {
         let mut bytes = Vec::new();
-        from.take(1).read_to_end(&mut bytes)?;
-        let restored = if Self::VERIFY_SNAPSHOTS || codec::is_extended(&bytes) {
+        from.take(UNSTREAMED_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+        let is_small = bytes.len() <= UNSTREAMED_BYTES_MAX;
+        let restored = if Self::VERIFY_SNAPSHOTS || is_small || codec::is_extended(&bytes) {
             from.read_to_end(&mut bytes)?;
-            codec::decode_state(&bytes).map_err(MachineError::new)?
+            strictness::decode_state(&bytes, version, &mark.membership)?
         } else {
             rmp_serde::from_read(bytes.chain(from)).map_err(MachineError::new)?
         };

@@ -27,7 +27,7 @@ use crate::{
     local::SECOND,
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
-    requests::{Operation, Path, Stage, validation},
+    requests::{Operation, Path, Stage, fields, validation},
     sessions::Proposal,
     types::{LinkId, is_remote},
 };
@@ -191,7 +191,7 @@ impl Replica {
         match (operation, &mut self.phase) {
             (Operation::Command(proposal), _) => {
                 // Size and encoding cannot change, so they are checked once, ahead of `route`.
-                match validation::check_payload(token, &proposal, &cx.local) {
+                match validation::check_payload(token, &proposal, &mut cx.local) {
                     None => self.route(token, Operation::Command(proposal)),
                     Some(refused) => cx.refuse(token, refused),
                 }
@@ -323,6 +323,14 @@ impl Replica {
         // support it.
         let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
+        // This follows any raise of the feature level, which may make the command strict.
+        let verdict =
+            proposal.command().map(|command| fields::check(command, &mut member.raft, cx));
+        let must_wait = match verdict {
+            Some(fields::Verdict::Refuse(refused)) => return cx.refuse(token, refused),
+            Some(fields::Verdict::Wait) => true,
+            Some(fields::Verdict::Proceed) | None => must_wait,
+        };
         // A sole voter stays the leader, and needs no connection.
         let is_held = self.pause.holds_commands(member.current_at(), cx.local.now)
             && !member.raft.membership().has_quorum(|id| id == cx.local.id())

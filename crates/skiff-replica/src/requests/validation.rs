@@ -12,6 +12,7 @@ use crate::{
     local::Local,
     log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
+    requests::fields,
     sessions::Proposal,
     status::RefusalCause,
     types::is_remote,
@@ -19,7 +20,11 @@ use crate::{
 };
 
 /// Refuses a command that is too large or does not decode.
-pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) -> Option<Refused> {
+pub(crate) fn check_payload(
+    token: Token,
+    proposal: &Proposal,
+    local: &mut Local,
+) -> Option<Refused> {
     let size = proposal.size();
     let limit = local.settings.core.command_bytes;
     if size > limit {
@@ -32,18 +37,26 @@ pub(crate) fn check_payload(token: Token, proposal: &Proposal, local: &Local) ->
     if local.settings.local_commands_checked && !is_remote(token) {
         return None;
     }
-    let reason = (local.settings.check)(proposal.command()?).err()?;
-    Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied })
+    match (local.settings.check)(proposal.command()?) {
+        Ok(dropped) => {
+            local.has_seen_dropped_field |= dropped.is_some();
+            None
+        }
+        Err(reason) => Some(Refused::Undecodable { reason, outcome: Outcome::NotApplied }),
+    }
 }
 
 /// The size of the entries for local commands. `None` if there are none, or if one is expired, does
-/// not decode, or needs a newer member or feature level.
+/// not decode whole, or needs a newer member, feature level or record of the versions.
 pub(crate) fn check_run(
     commands: &[LocalCommand],
     raft: &Raft,
     peers: &Peers,
     local: &Local,
 ) -> Option<usize> {
+    if fields::is_leader_misrecorded(raft, local) {
+        return None;
+    }
     let oldest = oldest_state_machine(raft.membership(), peers, local);
     let has_extended = raft.membership().level >= EXTENDED_ENCODING;
     let has_flags = local.settings.version_flags != 0;
@@ -51,7 +64,8 @@ pub(crate) fn check_run(
     for LocalCommand { command, deadline, .. } in commands {
         let is_valid = *deadline > local.now
             && command.len() <= local.settings.core.command_bytes
-            && (local.settings.local_commands_checked || (local.settings.check)(command).is_ok())
+            && (local.settings.local_commands_checked
+                || (local.settings.check)(command) == Ok(None))
             && (has_extended || !(local.settings.is_extended)(command))
             && (!has_flags || lacks_flags(command, raft.membership(), peers, local).is_none())
             && oldest.is_none_or(|(oldest, _)| {

@@ -10,6 +10,7 @@ mod backups;
 mod bootstrap;
 mod chaos;
 mod divergence;
+mod dropped_fields;
 mod environment;
 mod forwarding;
 mod full;

@@ -6,7 +6,7 @@ use skiff_core::{Index, Payload, Secret};
 
 use super::Batch;
 use crate::{
-    machine::{At, StateMachine, Stored},
+    machine::{At, Encoded, StateMachine, Stored},
     sessions::Environment,
     types::MachineError,
 };
@@ -60,6 +60,7 @@ impl<M: StateMachine> Batch<'_, M> {
                 self.sessions.offer_secret(entry.index, secret);
                 return Ok(Some(Step::Secret { secret, at: self.context_of(entry) }));
             }
+            self.progress.strictness.pass(entry);
             let (Payload::Command(bytes) | Payload::Session(bytes)) = &entry.payload else {
                 continue;
             };
@@ -70,6 +71,10 @@ impl<M: StateMachine> Batch<'_, M> {
                 _ => Some(bytes.clone()),
             };
             if let Some(encoded) = command {
+                // The engine decodes the command itself, and leniently.
+                if M::Command::SKIPS_FIELDS && self.progress.strictness.is_strict {
+                    M::Command::decode_strict(&encoded)?;
+                }
                 self.progress.taken.push(entry.index);
                 return Ok(Some(Step::Command { encoded, at }));
             }

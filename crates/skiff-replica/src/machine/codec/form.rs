@@ -16,9 +16,7 @@
 //! Callers of feature level 2 read the first and ignore the rest. Sessions store responses, so the
 //! bytes cannot depend on the caller.
 
-use rmp::Marker;
-
-use super::{Result, other};
+use super::{Result, other, parts::skip_value};
 
 const EXTENDED: u8 = 0xc1;
 
@@ -47,48 +45,6 @@ pub(super) fn with_fallback(plain: &[u8], extended: &[u8]) -> Vec<u8> {
 pub(super) fn without_fallback(bytes: &[u8]) -> &[u8] {
     let rest = bytes.strip_suffix(&[EXTENDED]).and_then(skip_value);
     rest.filter(|rest| is_extended(rest)).unwrap_or(bytes)
-}
-
-/// The bytes after one MessagePack value. Does not recurse, so any depth is safe.
-fn skip_value(mut bytes: &[u8]) -> Option<&[u8]> {
-    let mut values = 1_u64;
-    while values > 0 {
-        let marker = Marker::from_u8(*bytes.split_off_first()?);
-        let mut length = |width: usize| {
-            let digits = bytes.split_off(..width)?;
-            Some(digits.iter().fold(0, |length, digit| length << 8 | u64::from(*digit)))
-        };
-        let (data, children) = match marker {
-            Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => {
-                (0, 0)
-            }
-            Marker::U8 | Marker::I8 => (1, 0),
-            Marker::U16 | Marker::I16 | Marker::FixExt1 => (2, 0),
-            Marker::U32 | Marker::I32 | Marker::F32 => (4, 0),
-            Marker::U64 | Marker::I64 | Marker::F64 => (8, 0),
-            Marker::FixStr(length) => (length.into(), 0),
-            Marker::Str8 | Marker::Bin8 => (length(1)?, 0),
-            Marker::Str16 | Marker::Bin16 => (length(2)?, 0),
-            Marker::Str32 | Marker::Bin32 => (length(4)?, 0),
-            Marker::FixExt2 => (3, 0),
-            Marker::FixExt4 => (5, 0),
-            Marker::FixExt8 => (9, 0),
-            Marker::FixExt16 => (17, 0),
-            Marker::Ext8 => (length(1)? + 1, 0),
-            Marker::Ext16 => (length(2)? + 1, 0),
-            Marker::Ext32 => (length(4)? + 1, 0),
-            Marker::FixArray(length) => (0, length.into()),
-            Marker::Array16 => (0, length(2)?),
-            Marker::Array32 => (0, length(4)?),
-            Marker::FixMap(length) => (0, 2 * u64::from(length)),
-            Marker::Map16 => (0, 2 * length(2)?),
-            Marker::Map32 => (0, 2 * length(4)?),
-            Marker::Reserved => return None,
-        };
-        bytes = bytes.get(usize::try_from(data).ok()?..)?;
-        values = (values - 1).checked_add(children)?;
-    }
-    Some(bytes)
 }
 
 impl Form {

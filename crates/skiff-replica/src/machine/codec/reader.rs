@@ -22,6 +22,8 @@ const COUNT_MISMATCH: &str = "the encoding header does not match the number of n
 pub(super) struct Observed {
     /// It called `deserialize_any`, so it may have chosen other types than were written.
     pub(super) guessed_types: bool,
+    /// It called `deserialize_ignored_any`.
+    pub(super) skipped_values: bool,
 }
 
 /// Decodes one value. With `exact`, no bytes may follow it.
@@ -47,6 +49,7 @@ struct Context<'a> {
     depth: Cell<Depth>,
     too_deep: Cell<bool>,
     guessed_types: Cell<bool>,
+    skipped_values: Cell<bool>,
     stack_base: usize,
 }
 
@@ -63,6 +66,7 @@ impl<'a> Context<'a> {
             depth: Cell::default(),
             too_deep: Cell::default(),
             guessed_types: Cell::default(),
+            skipped_values: Cell::default(),
             stack_base: stack_position(),
         };
         if limits.place == Place::Inline {
@@ -84,7 +88,10 @@ impl<'a> Context<'a> {
         if exact && !matches!(bool::deserialize(source), Err(RmpError::InvalidMarkerRead(_))) {
             return Err(other("bytes are left over at the end"));
         }
-        Ok(Observed { guessed_types: self.guessed_types.get() })
+        Ok(Observed {
+            guessed_types: self.guessed_types.get(),
+            skipped_values: self.skipped_values.get(),
+        })
     }
 
     fn explain(&self, error: &RmpError) -> Box<super::Problem> {
@@ -158,7 +165,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
         deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
-        deserialize_identifier() deserialize_ignored_any()
+        deserialize_identifier()
         deserialize_unit_struct(name: &'static str)
         deserialize_tuple(len: usize)
         deserialize_tuple_struct(name: &'static str, len: usize)
@@ -169,6 +176,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.context.guessed_types.set(true);
         self.inner.deserialize_any(self.context.guard(visitor))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.context.skipped_values.set(true);
+        self.inner.deserialize_ignored_any(self.context.guard(visitor))
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(

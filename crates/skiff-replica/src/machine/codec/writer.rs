@@ -55,6 +55,19 @@ pub(super) fn write_probe<T: Serialize>(
     Ok(writer.into_written().bytes)
 }
 
+/// Encodes a value without a header, and writes nil for a field that `skip_serializing_if` omits.
+pub(super) fn write_every_field<T: Serialize>(
+    value: &T,
+    form: Form,
+    limits: Limits,
+) -> Result<Vec<u8>> {
+    let mut writer =
+        Writer::new(Output::Bytes(ByteBuf::with_capacity(INITIAL_BYTES)), form, limits);
+    writer.writes_skipped = true;
+    value.serialize(&mut writer)?;
+    Ok(writer.output.into_bytes())
+}
+
 pub(super) fn shape<T: Serialize>(value: &T, scope: Scope<'_>, limits: Limits) -> Result<Shape> {
     shape_of(&|writer| value.serialize(writer), scope, limits)
 }
@@ -92,6 +105,15 @@ enum Output<'a> {
     Shape { shape: &'a mut Shape, ignored: &'a [FieldId] },
 }
 
+impl Output<'_> {
+    fn into_bytes(self) -> Vec<u8> {
+        match self {
+            Self::Bytes(bytes) => bytes.into_vec(),
+            Self::Shape { .. } => Vec::new(),
+        }
+    }
+}
+
 struct Writer<'a> {
     output: Output<'a>,
     form: Form,
@@ -113,6 +135,8 @@ struct Writer<'a> {
     /// The Rust type of the current element or field. A flattened struct has no other name.
     value_type: Name,
     probed: Option<FieldId>,
+    /// Whether a skipped field is written, as nil.
+    writes_skipped: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -162,6 +186,7 @@ impl<'a> Writer<'a> {
             last_text: 0,
             value_type: "",
             probed: None,
+            writes_skipped: false,
         }
     }
 
@@ -171,10 +196,7 @@ impl<'a> Writer<'a> {
     }
 
     fn into_written(self) -> Written {
-        let mut bytes = match self.output {
-            Output::Bytes(bytes) => bytes.into_vec(),
-            Output::Shape { .. } => Vec::new(),
-        };
+        let mut bytes = self.output.into_bytes();
         self.form.prepend_header(&self.some_counts, &mut bytes);
         Written { bytes, is_ambiguous: self.is_ambiguous }
     }

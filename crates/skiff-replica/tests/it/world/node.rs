@@ -318,7 +318,7 @@ impl Node {
             settings.min_peer_level = 0;
         }
         if self.spec.padded {
-            settings.check = |_| Ok(());
+            settings.check = |_| Ok(None);
         }
         settings.machine.version = self.spec.version;
         settings.compare_every = self.spec.compare_every;

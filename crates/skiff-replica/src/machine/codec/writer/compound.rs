@@ -178,6 +178,9 @@ macro_rules! structs {
             }
 
             fn skip_field(&mut self, name: Name) -> Result<()> {
+                if self.writer.writes_skipped {
+                    return ser::$trait::serialize_field(self, name, &());
+                }
                 self.close_field();
                 self.resume();
                 self.writer.note(name);
