@@ -426,6 +426,7 @@ fn start<D: Disk>(
         next_segment: recovery.next_segment,
         spare: Vec::new(),
         places: None,
+        owes_start_space: false,
         group: Group::default(),
         tail,
     };

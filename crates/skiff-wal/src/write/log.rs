@@ -111,6 +111,8 @@ pub struct Log<D: Disk> {
     pub(crate) last_missing: Index,
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
+    /// Whether the space for the next start has become a segment.
+    pub(crate) owes_start_space: bool,
     /// The group commit in progress: the batch under construction, and how many writes it
     /// completes.
     pub(crate) group: Group,
@@ -434,6 +436,7 @@ impl<D: Disk> Log<D> {
             let obsolete = mem::replace(&mut visible.segments, kept);
             self.spare.extend(obsolete.into_keys().map(segment::name));
             drop(visible);
+            self.return_start_space();
             self.remove_spare();
         }
     }

@@ -3,6 +3,9 @@
 //! The log requests its next segment from the allocator in advance, so that a write rarely waits
 //! for a new file. A compacted segment becomes a *spare* file, which a later request can reuse.
 //!
+//! Freeing segments takes a batch, and that batch may need a segment which a full volume cannot give.
+//! The log then borrows the [space for its next start](start_space) as a small segment.
+//!
 //! On Windows, a backup program may hold a spare file open for minutes. Waiting for that file would
 //! stall the writes, so the log skips it, and keeps it listed for a later request.
 
@@ -10,11 +13,12 @@ use skiff_storage::StoreError;
 
 use super::{Log, write_batch};
 use crate::{
+    directory::start_space::{self, StartSpace},
     disk::Disk,
     format::{
         batch::BatchBuilder,
         record::Record,
-        segment::{self, FIRST_BATCH, RESERVE, Segment, SegmentRequest},
+        segment::{self, FIRST_BATCH, RESERVE, SIZE_MIN, Segment, SegmentRequest},
     },
     recovery::walk::Link,
 };
@@ -33,7 +37,10 @@ impl<D: Disk> Log<D> {
     pub(super) fn roll(&mut self, span: u64) -> Result<(), StoreError> {
         // The segment is durable before the link to it. Otherwise a crash could leave a link to a
         // missing file, which recovery reports as data loss.
-        let next = self.next_segment_for(span)?;
+        let next = match self.next_segment_for(span) {
+            Err(StoreError::Full { .. }) if self.may_borrow_for(span) => self.borrow_segment()?,
+            next => next?,
+        };
         let mut batch = BatchBuilder::default();
         batch.push(&Record::NextSegment(next.number));
         // The link carries the durable state, because a crash may lose the pending batch after it.
@@ -75,6 +82,42 @@ impl<D: Disk> Log<D> {
         let request = self.next_segment_request(needed.max(self.options.segment_size()));
         self.request_segment(SegmentRequest { is_awaited: true, ..request });
         self.take_segment()
+    }
+
+    /// Whether the pending batch of `span` bytes frees segments, and fits into the smallest one.
+    fn may_borrow_for(&self, span: u64) -> bool {
+        // A host's journal lends segments from its own reserve.
+        let is_journal = self.places.is_some();
+        let frees_segments = self.group.is_reset || self.first_needed() > self.first_segment;
+        !is_journal && frees_segments && FIRST_BATCH + span + RESERVE <= SIZE_MIN
+    }
+
+    /// Turns the space for the next start into a segment, or else creates the smallest segment.
+    fn borrow_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
+        self.owes_start_space |= self.directory.disk().open(start_space::NAME).is_ok();
+        let number = self.next_segment;
+        self.next_segment += 1;
+        self.request_segment(SegmentRequest {
+            log: self.log,
+            number,
+            size: SIZE_MIN,
+            reuse: Some(start_space::NAME.to_owned()),
+            batch_bytes: 0,
+            is_awaited: true,
+        });
+        self.take_segment()
+    }
+
+    /// Keeps the space for the next start again, after a batch has freed segments.
+    pub(super) fn return_start_space(&mut self) {
+        if !std::mem::take(&mut self.owes_start_space) {
+            return;
+        }
+        // The allocator would remove the file too late.
+        if let Some(spare) = self.take_spare() {
+            let _removed_by_the_next_start = self.directory.disk().remove(&spare);
+        }
+        StartSpace::new(self.directory.disk().clone(), self.options.segment_size()).keep();
     }
 
     /// Whether a segment that was prepared in advance has been deleted or replaced since.
