@@ -92,7 +92,7 @@ declare namespace Node {
     timers?: boolean | null | undefined;
     /** Records the items that `apply` emits. Set it on every member. Not available with custom providers. */
     emits?: boolean | null | undefined;
-    /** The most log that this node keeps for a feed hold, in bytes. Default: 1 GiB. */
+    /** The most log that this node keeps for a feed hold, in bytes. Beyond it, items are lost. Default: no limit. */
     maxFeedHoldBytes?: number | null | undefined;
     /**
      * Answers a `Client`'s query, between two commands. It must not change the state. If it returns a
@@ -996,7 +996,7 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   ): AsyncGenerator<Node.CursorItem<Command, Item>, void, void>;
   /** The position up to which the state includes the feed. It is exact inside a `read` function. */
   cursor(): Node.Cursor;
-  /** Creates or advances a hold: all nodes keep their log after `cursor`, up to `maxFeedHoldBytes`. */
+  /** Creates or advances a hold: all nodes keep their log after `cursor`, even on a full disk. */
   holdFeed(name: string, cursor?: Node.Cursor | null): Promise<void>;
   /** Removes a hold, if it exists. */
   releaseFeed(name: string): Promise<void>;

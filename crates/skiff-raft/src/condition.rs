@@ -185,7 +185,7 @@ impl Problem<'_> {
                               release the hold";
                 Condition::new("feed-hold-lost", Warning, problem, remedy)
             }
-            // The hold has used over half of its limit, and may be lost once it reaches that limit.
+            // At the limit, either the hold is lost or the disk is full.
             Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
                 let problem = format!(
                     "the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"

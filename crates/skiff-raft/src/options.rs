@@ -211,7 +211,7 @@ impl Default for Options {
             // The log that is kept for a slow member is then limited to 128 MiB or twice the newest
             // snapshot, whichever is more, and to half of the disk space available to the log.
             max_retained_log_bytes: None,
-            max_feed_hold_bytes: 1 << 30,
+            max_feed_hold_bytes: u64::MAX,
             quota_bytes: None,
             max_client_queue_bytes: 96 << 20,
             // A standalone node then gets threads of its own, unless its transport is in-process or

@@ -19,7 +19,7 @@ use crate::{
     error::{NodeError, StartError},
     host::{
         hosting::{Reservation, Running},
-        share::Budgets,
+        share::{Budgets, Share},
     },
     telemetry::Scope,
     threads::NodeThread,
@@ -111,6 +111,12 @@ impl Placement {
             Kind::Inline | Kind::Isolated(_) => None,
             Kind::Hosted(reservation) => Some(&reservation.host.budgets),
         }
+    }
+
+    /// A group's part of those budgets. `memory` is the group's own limit for its queues.
+    pub(crate) fn share(&self, memory: usize) -> Option<Share> {
+        let Kind::Hosted(reservation) = &self.kind else { return None };
+        Some(Share::new(Arc::clone(&reservation.host.budgets), reservation.group, memory))
     }
 
     /// Spawns the driver. A host keeps `running` to observe and stop its group.

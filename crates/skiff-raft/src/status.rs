@@ -301,7 +301,8 @@ pub struct FeedHoldStatus {
     pub index: u64,
     /// The estimated disk space of the log after that entry.
     pub bytes: u64,
-    /// The [limit](crate::Builder::max_feed_hold_bytes) in force.
+    /// The size at which the hold reaches its [limit](crate::Builder::max_feed_hold_bytes) or fills
+    /// the disk, whichever is less. `u64::MAX` without a limit or a disk.
     pub limit_bytes: u64,
     /// Whether a feed can resume from the hold on this node.
     pub available: bool,

@@ -22,7 +22,6 @@ use std::mem;
 
 use skiff_core::{self as core, Entry, Index, Instant, LogTime, Position, Raft};
 
-pub use self::retention::OtherHolds;
 use self::{
     backlog::Backlog, checkpoints::Checkpoints, clock::Clock, digest_schedule::DigestSchedule,
     digests::Digests, freshness::Freshness, stall::Unapplied,

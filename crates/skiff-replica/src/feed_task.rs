@@ -1,7 +1,5 @@
 //! The I/O that a driver does for feed holds.
 
-use std::collections::BTreeMap;
-
 use skiff_core::{Index, NodeId};
 use skiff_storage::InstanceId;
 use skiff_transport::{FeedChunk, FeedFetch};
@@ -35,8 +33,6 @@ pub enum FeedTask {
         /// Its request.
         fetch: FeedFetch,
     },
-    /// Find the size of each segment of the feed's history.
-    MeasureHistory,
 }
 
 /// The result of a [`FeedTask`].
@@ -50,8 +46,6 @@ pub enum FeedResult {
     Stored(Option<CopiedChunk>),
     /// The chunks are removed, as far as that was possible.
     Removed,
-    /// The sizes in bytes by first index.
-    HistoryMeasured(BTreeMap<Index, u64>),
     /// A chunk was read for a peer.
     Read {
         /// The member that has asked.

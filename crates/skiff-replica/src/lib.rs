@@ -40,7 +40,6 @@ mod testing;
 mod types;
 mod view;
 
-pub use apply::OtherHolds;
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
 pub use comparison::{Comparison, ComparisonSubject, USUAL_CAUSES};

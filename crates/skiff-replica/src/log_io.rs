@@ -86,6 +86,14 @@ impl LogIo {
         self.is_hung || self.space.is_full()
     }
 
+    pub(crate) fn set_oldest_hold(&mut self, name: &str, bytes: u64) {
+        self.space.set_oldest_hold(name, bytes);
+    }
+
+    pub(crate) fn clear_oldest_hold(&mut self) {
+        self.space.clear_oldest_hold();
+    }
+
     /// The leader appended a command of this size.
     pub(crate) const fn appended(&mut self, size: usize) {
         self.space.append(size);
@@ -182,6 +190,7 @@ impl LogIo {
             self.space.share_with_machine(room, uncheckpointed);
         }
         let reserve = local.settings.reserve_bytes;
+        self.space.set_group(local.settings.group.is_some());
         self.update_space(local, |space| space.measured(room.as_ref(), reserve))
     }
 

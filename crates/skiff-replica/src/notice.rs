@@ -5,8 +5,7 @@ use skiff_core::{Index, LogTime, Membership};
 use skiff_storage::StoreReserve;
 
 use crate::{
-    apply::OtherHolds, data_fault::DataFault, machine::MachineResults, sessions::FeedHold,
-    types::MachineError,
+    data_fault::DataFault, machine::MachineResults, sessions::FeedHold, types::MachineError,
 };
 #[cfg(doc)]
 use crate::{input::Input, settings::Settings};
@@ -73,8 +72,6 @@ pub enum Notice {
     /// Stored data is corrupt or displaced. If the finding is new, the replica saves its
     /// state in a full snapshot.
     DataFault(DataFault),
-    /// The holds that share the volume. They count from the next check of its space on.
-    OtherHolds(OtherHolds),
     /// The state of the store's own reserve. Send it with each measurement, and when a group
     /// wakes, because the other groups draw on the same reserve.
     StoreReserve(StoreReserve),

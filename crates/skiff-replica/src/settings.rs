@@ -252,7 +252,7 @@ impl Settings {
             rejoins: false,
             forbid_replacement: false,
             retained_log_bytes: None,
-            feed_hold_bytes: 0,
+            feed_hold_bytes: u64::MAX,
             snapshots_on_demand: false,
             local_commands_checked: false,
             stall_timeout: None,

@@ -237,7 +237,7 @@ pub struct HeldLog {
     pub hold: crate::sessions::FeedHold,
     /// The estimated disk space of the log after it.
     pub bytes: u64,
-    /// The size from which the hold may be ignored.
+    /// The size at which the hold reaches its bound, or would fill the disk.
     pub limit: u64,
     /// Whether the node has every entry after the hold.
     pub is_complete: bool,

@@ -229,6 +229,9 @@ pub struct Profile {
     /// The sender's store refuses writes for another reason than a lack of space. Internal.
     #[doc(hidden)]
     pub store_blocked: bool,
+    /// The sender has a feed hold, and only the space left to store its release. Internal.
+    #[doc(hidden)]
+    pub reserve_spent: bool,
     /// A hash of the state that the sender has imported for a new cluster. Internal.
     #[doc(hidden)]
     pub imported_state: Option<std::num::NonZeroU64>,

@@ -9,6 +9,6 @@ mod model;
 
 pub(crate) use self::{
     history::{History, Ticket},
-    log::{Applied, Log, Retried},
+    log::{Applied, Log},
     model::{Op, State},
 };

@@ -145,10 +145,6 @@ async fn check_replica<M: KvMachine>(
     check_held_feed(program, node, instance).await
 }
 
-/// Together with a plan's other commands, retries of this size can exceed the mebibyte of a hold
-/// that is protected on a full disk.
-const LARGE_RETRIES_BYTES: u64 = 512 << 10;
-
 /// An acknowledged hold must exist, and the replica must deliver everything after it.
 async fn check_held_feed<M: KvMachine>(
     program: &ServerProgram,
@@ -163,7 +159,6 @@ async fn check_held_feed<M: KvMachine>(
     let holds = node.feed_holds().await.map_err(|error| error.to_string())?;
     let Some(&cursor) = holds.get(feed::HOLD) else { fail!(Holds, "{name} has lost the hold") };
     let end = node.applied().0;
-    let may_be_large = lock(&instance.log).retried_bytes(end) >= LARGE_RETRIES_BYTES;
     let delivered = async {
         let mut feed = node.feed_from(cursor).await?;
         feed::read_through(&mut feed, instance, end, Duration::from_secs(30)).await?;
@@ -174,19 +169,15 @@ async fn check_held_feed<M: KvMachine>(
         // A checkpoint that precedes the hold does not wait for a history that cannot be saved.
         Err(FeedError::HistoryLost { through, .. })
             if through.0 < created_by && lock(&program.server.state).has_had_shortage => {}
-        // A full disk ends a hold that keeps more than the protected size.
-        Err(FeedError::Compacted { .. })
-            if may_be_large && lock(&program.server.state).has_had_shortage => {}
         _ if may_lose_held_feed(program.world) => {}
         result => fail!(Holds, "{name} cannot deliver the feed from {cursor} to {end}: {result:?}"),
     }
     Ok(())
 }
 
-/// A hold has limits of size, and corruption ends it.
+/// A hold may have a limit of size, and corruption ends it.
 fn may_lose_held_feed(world: &World) -> bool {
     world.plan.settings.max_feed_hold_bytes.is_some()
-        || world.plan.has_flood()
         || world.servers.iter().any(|server| lock(&server.state).has_lost_files)
 }
 

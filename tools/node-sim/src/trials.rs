@@ -86,7 +86,7 @@ pub(crate) enum Trial {
     CorruptSource,
     /// A member needs a snapshot on demand from members with stalled backups
     DemandBehindBackups,
-    /// The holds of a host's groups together exceed its volume
+    /// The holds of a host's groups grow until those groups are refused
     ManyHolds,
     /// A node restarts on a full volume while its next segment is due
     SegmentDue,

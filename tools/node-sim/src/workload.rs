@@ -15,10 +15,10 @@ use skiff_kv::Response;
 use skiff_sim_kernel::now;
 
 use crate::{
-    checks::{Op, Retried, Ticket},
+    checks::{Op, Ticket},
     engine::{KEYS, Key},
     plan::{Action, Fault},
-    world::{Group, PAGE_BYTES, World, lock},
+    world::{Group, World, lock},
 };
 
 /// The context of one call.
@@ -93,22 +93,10 @@ impl Caller {
         call: impl Future<Output = Result<Response, CommandError>>,
     ) -> Completed {
         let ticket = self.group.invoke(op);
-        let instance = self.group.instance();
-        let began_after = lock(&instance.log).last_index();
         let result = self.timely(timeout, call).await;
         match &result {
             Ok(_) => note!("group {}: {op:?} succeeded", self.group.id),
             Err(error) => note!("group {}: {op:?} failed: {error}", self.group.id),
-        }
-        // Only `apply` finds that the sessions are full, so the log keeps each retry of a command.
-        if let Op::Set(_, Some(value)) = op
-            && result.is_err()
-            && self.world.plan.settings.max_sessions.is_some()
-        {
-            let last_id = self.world.unique();
-            // The retries arrive one by one, so each takes whole pages of the log.
-            let bytes = value.length.next_multiple_of(PAGE_BYTES) as u64;
-            lock(&instance.log).record_retried(Retried { began_after, last_id, bytes });
         }
         self.group.finish(ticket, &result);
         Completed { ticket, error: result.err() }

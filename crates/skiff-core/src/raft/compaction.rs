@@ -86,13 +86,6 @@ impl Raft {
         applied.min(checkpoint).min(local.log.durable)
     }
 
-    /// The last index before the trailing window, which compaction keeps.
-    #[must_use]
-    pub fn trailing_window_start(&self) -> Index {
-        let config = &self.local.config;
-        self.local.log.window_start(config.keep_entries, config.keep_bytes)
-    }
-
     /// Keeps the entries after this index in every role, from the next compaction on.
     pub const fn hold_log(&mut self, after: Option<Index>) {
         self.local.hold = after;

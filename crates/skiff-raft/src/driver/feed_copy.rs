@@ -4,7 +4,7 @@
 //! node builds it from its log and its *history*, which records the items and the entries that
 //! executed no command.
 //!
-//! A feed *hold* makes every member keep the feed after a consumer's position, up to a size limit.
+//! A feed *hold* makes every member keep the feed after a consumer's position.
 //! For example, with a hold at index 100, a member that joins from a snapshot at index 500 lacks
 //! the entries 101 to 500. It copies their commands from its peers.
 //!
@@ -19,7 +19,7 @@
 
 mod chunk;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use skiff_replica::{
     CopiedChunk, FeedResult, FeedTask, Index, Input, InstanceId,
@@ -73,16 +73,6 @@ impl Driver {
                 }
                 FeedResult::Removed
             }),
-            // On a full disk, the history counts towards the space that dropping a hold would free.
-            // The history is in the feed's own store, and not among the copies.
-            FeedTask::MeasureHistory => {
-                let mailbox = self.mailbox.clone();
-                let store = self.storage.feed();
-                self.storage.workers().spawn_blocking(move || {
-                    let result = FeedResult::HistoryMeasured(segment_sizes(&*store));
-                    mailbox.input(Input::FeedTaskDone(result));
-                });
-            }
             // The other side of a copy: a peer has asked this node for a chunk.
             FeedTask::Read { peer, fetch } => {
                 let mailbox = self.mailbox.clone();
@@ -216,12 +206,6 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedC
     }
     chunk.last = reader.passed().min(fetch.last);
     Some(chunk.to_message())
-}
-
-/// A segment that cannot be measured counts as empty, so it never causes the loss of a hold.
-fn segment_sizes(store: &dyn FeedStore) -> BTreeMap<Index, u64> {
-    let segments = store.list().unwrap_or_default().into_iter();
-    segments.map(|segment| (segment, store.size(segment).unwrap_or(0))).collect()
 }
 
 fn or_warn<T>(action: &str, result: Result<T, StoreError>) -> Option<T> {

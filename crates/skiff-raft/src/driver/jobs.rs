@@ -20,7 +20,7 @@ use std::{mem, time::Duration};
 
 use bytes::Bytes;
 use skiff_replica::{
-    Event, Input, Job, Notice, Outcome, Refused,
+    Event, Input, Job, Outcome, Refused,
     core::Run,
     storage::{LogStore, Successor},
 };
@@ -48,11 +48,9 @@ impl Driver {
                 break;
             }
         }
-        // The groups of a host share one disk, so each limits its feed holds by those of the
-        // others.
+        // A host must know which part of its logs no snapshot can free.
         if let Some(share) = &mut self.share {
-            let others = share.other_holds(self.replica.freeable_hold_bytes());
-            self.replica.notify(self.now, Notice::OtherHolds(others));
+            share.set_held_bytes(self.replica.held_bytes());
         }
         // The periodic check of the files looks for this snapshot.
         self.storage.watch_snapshot(self.replica.raft().map(|raft| raft.snapshot()));

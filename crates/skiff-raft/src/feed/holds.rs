@@ -25,8 +25,8 @@ enum OnCopy {
 }
 
 impl<M: Snapshots> Node<M> {
-    /// Makes every member, also a future one, keep the feed after `cursor`, up to
-    /// [`max_feed_hold_bytes`](crate::Builder::max_feed_hold_bytes). It creates or advances the hold
+    /// Makes every member, also a future one, keep the feed after `cursor`, without a
+    /// [limit](crate::Builder::max_feed_hold_bytes) by default. It creates or advances the hold
     /// called `name`, which is replicated and lasts until it is [released](Self::release_feed).
     /// It works on any member, costs a linearizable read and a log entry, and is safe to retry. A
     /// new hold costs a second read.

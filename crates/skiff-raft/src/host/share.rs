@@ -9,6 +9,7 @@
 //! becomes free again after a short interval. Work that a request awaits needs no turn.
 
 use std::{
+    collections::BTreeMap,
     pin::pin,
     sync::{
         Arc,
@@ -17,14 +18,14 @@ use std::{
     time::Duration,
 };
 
-use skiff_replica::{Index, OtherHolds};
+use skiff_replica::Index;
 use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep},
 };
 
 use super::{neighbours::Neighbours, pool::Pool, turns::Turns};
-use crate::{GroupStatus, driver::network::Intake, status::PeerStatus};
+use crate::{GroupStatus, driver::network::Intake, status::PeerStatus, threads::lock};
 
 /// This many groups may start, campaign, or wake for a change of their connections in each interval.
 const PACE_GROUPS: usize = 16;
@@ -68,9 +69,8 @@ pub(crate) struct Budgets {
     groups: AtomicU64,
     /// The groups whose logs are growing.
     writers: AtomicUsize,
-    /// The groups that would free space by dropping their feed holds, and that space.
-    holders: AtomicU64,
-    held_bytes: AtomicU64,
+    /// The space that the feed holds of a running group keep, by group.
+    held_bytes: std::sync::Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Budgets {
@@ -93,9 +93,13 @@ impl Budgets {
             memory,
             groups: AtomicU64::new(0),
             writers: AtomicUsize::new(0),
-            holders: AtomicU64::new(0),
-            held_bytes: AtomicU64::new(0),
+            held_bytes: std::sync::Mutex::default(),
         })
+    }
+
+    /// The space that the feed holds of a group keep. It is zero unless the group runs.
+    pub(crate) fn held_bytes(&self, group: u64) -> u64 {
+        lock(&self.held_bytes).get(&group).copied().unwrap_or(0)
     }
 
     /// Waits for a group's turn to wake. Thousands at once would miss their election timeouts.
@@ -134,13 +138,14 @@ impl Budgets {
 /// One group's part of the budgets. Dropping it removes the group from the host's sums.
 pub(crate) struct Share {
     pub(crate) budgets: Arc<Budgets>,
+    group: u64,
     /// The group's own limit.
     memory: usize,
     /// The group's last log index at the previous tick.
     last: Index,
     /// Whether the group is counted in the host's `writers`.
     is_writing: bool,
-    /// The group's part of the host's `held_bytes`.
+    /// The group's value in the host's `held_bytes`.
     held_bytes: u64,
     /// The part of the last status that the host counts.
     published: GroupStatus,
@@ -149,10 +154,11 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    pub(crate) fn new(budgets: Arc<Budgets>, memory: usize) -> Self {
+    pub(crate) fn new(budgets: Arc<Budgets>, group: u64, memory: usize) -> Self {
         budgets.groups.fetch_add(1, Relaxed);
         Self {
             budgets,
+            group,
             memory,
             last: Index::ZERO,
             is_writing: false,
@@ -203,24 +209,16 @@ impl Share {
         self.budgets.writers.load(Relaxed)
     }
 
-    /// Records the space that dropping the group's feed holds would free, and returns that of the
-    /// other groups.
-    pub(crate) fn other_holds(&mut self, held_bytes: u64) -> OtherHolds {
-        self.set_held_bytes(held_bytes);
-        OtherHolds {
-            groups: self.budgets.holders.load(Relaxed) - u64::from(held_bytes > 0),
-            bytes: self.budgets.held_bytes.load(Relaxed) - held_bytes,
+    /// Records the space that the group's feed holds keep.
+    pub(crate) fn set_held_bytes(&mut self, bytes: u64) {
+        if std::mem::replace(&mut self.held_bytes, bytes) == bytes {
+            return;
         }
-    }
-
-    fn set_held_bytes(&mut self, bytes: u64) {
-        let before = std::mem::replace(&mut self.held_bytes, bytes);
-        if bytes > before {
-            self.budgets.held_bytes.fetch_add(bytes - before, Relaxed);
-            self.budgets.holders.fetch_add(u64::from(before == 0), Relaxed);
-        } else if bytes < before {
-            self.budgets.held_bytes.fetch_sub(before - bytes, Relaxed);
-            self.budgets.holders.fetch_sub(u64::from(bytes == 0), Relaxed);
+        let mut held = lock(&self.budgets.held_bytes);
+        if bytes == 0 {
+            held.remove(&self.group);
+        } else {
+            held.insert(self.group, bytes);
         }
     }
 
@@ -261,7 +259,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_log_size_does_not_make_the_host_count_its_groups() {
-        let mut share = Share::new(budgets(), 0);
+        let mut share = Share::new(budgets(), 1, 0);
         let mut causes_count = |ready, log_bytes| {
             share.status_published(GroupStatus { ready, log_bytes, ..GroupStatus::default() });
             share.budgets.has_changed.swap(false, Relaxed)
@@ -272,16 +270,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_group_sees_the_holds_of_the_other_running_groups() {
+    async fn the_holds_of_a_group_count_only_while_it_runs() {
         let budgets = budgets();
-        let [mut a, mut b, mut c] = [(); 3].map(|()| Share::new(Arc::clone(&budgets), 0));
-        a.other_holds(100);
-        b.other_holds(50);
-        b.other_holds(20);
-        assert_eq!(c.other_holds(3), OtherHolds { groups: 2, bytes: 120 });
-        b.other_holds(0);
-        assert_eq!(c.other_holds(0), OtherHolds { groups: 1, bytes: 100 });
-        drop(a);
-        assert_eq!(c.other_holds(3), OtherHolds::default());
+        let mut share = Share::new(Arc::clone(&budgets), 1, 0);
+        share.set_held_bytes(100);
+        assert_eq!([1, 2].map(|group| budgets.held_bytes(group)), [100, 0]);
+        drop(share);
+        assert_eq!(budgets.held_bytes(1), 0);
     }
 }

@@ -33,6 +33,7 @@ pub(super) struct Trimmer {
 
 struct RunningLog {
     group: u64,
+    /// The part of the log that no feed hold keeps.
     bytes: u64,
     mailbox: Mailbox,
 }
@@ -47,22 +48,26 @@ impl Trimmer {
         }
 
         let mut running = Vec::new();
-        let mut stopped_bytes = 0;
+        let mut fixed_bytes = 0;
         let mut pause = Duration::ZERO;
         for stored in journal.groups() {
-            let bytes = stored.log_bytes;
-            match host.mailbox(stored.group) {
-                Some(mailbox) => running.push(RunningLog { group: stored.group, bytes, mailbox }),
-                None => stopped_bytes += bytes,
+            let group = stored.group;
+            if let Some(mailbox) = host.mailbox(group) {
+                let held = host.budgets.held_bytes(group).min(stored.log_bytes);
+                fixed_bytes += held;
+                running.push(RunningLog { group, bytes: stored.log_bytes - held, mailbox });
+            } else {
+                fixed_bytes += stored.log_bytes;
             }
             pause += PAUSE_PER_GROUP;
         }
         self.look_at = Some(now + pause);
 
         // A stopped group cannot shrink, and must not make the others take snapshots all the time.
-        // Its log only reduces the capacity.
+        // Its log only reduces the capacity. So does a held log, which would otherwise raise the
+        // mean until no other group is asked.
         let total: u64 = running.iter().map(|log| log.bytes).sum();
-        if total <= budget(capacity.saturating_sub(stopped_bytes)) {
+        if total <= budget(capacity.saturating_sub(fixed_bytes)) {
             return;
         }
         if self.repeat_at.is_none_or(|at| at <= now) {

@@ -20,7 +20,7 @@ use crate::{
         storage::{Blocking, Storage},
         wakeups::Wakeups,
     },
-    host::{hosting::Running, share::Share},
+    host::hosting::Running,
     options::Options,
     placement::{DriverTask, Placement},
     status::Status,
@@ -74,7 +74,7 @@ impl Parts {
         // for queues, and the `intake` limit on clients' unprocessed messages.
         let budgets = placement.budgets();
         let snapshots = budgets.map(|it| Arc::clone(&it.snapshots));
-        let share = budgets.map(|it| Share::new(Arc::clone(it), options.max_queue_bytes));
+        let share = placement.share(options.max_queue_bytes);
         let machine_type = machine.machine_type();
         let timeout = stop_timeout(&options, machine_type.is_durable);
         let (status, watched) = watch::channel(Status::of(&replica));

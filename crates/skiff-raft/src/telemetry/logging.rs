@@ -131,7 +131,7 @@ pub(crate) fn log(event: &Event) {
         Event::FeedHoldExceeded { name, index, limit, .. } => warn!(
             target: TARGET,
             "compacted the log past the feed hold `{name}` at index {index}, which needed more than \
-             {limit} bytes: release the hold, or raise max_feed_hold_bytes and the free disk space"
+             {limit} bytes: release the hold, or raise max_feed_hold_bytes"
         ),
         // A notice that is already worded for the operator, for example about a torn write.
         Event::Remark(remark) => warn!(target: TARGET, "{remark}"),

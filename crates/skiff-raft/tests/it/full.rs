@@ -127,6 +127,43 @@ async fn a_feed_hold_can_advance_and_be_released_on_a_full_disk() {
     node.release_feed("outbox").await.unwrap();
 }
 
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct Echo;
+
+impl skiff::StateMachine for Echo {
+    type Command = u8;
+    type Response = ();
+    const EMITS: bool = true;
+
+    fn apply_and_emit(&mut self, item: u8, _: skiff::At, feed: &mut skiff::Emitter<Self>) {
+        feed.emit(&item);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_relay_goes_on_while_its_advances_are_refused() {
+    let store = Gauged::default();
+    store.0.free.store(5_000, Ordering::SeqCst);
+    let builder = Node::builder().state_machine(Echo).persistence(store.clone());
+    let node = builder.disk_reserve_bytes(800).bootstrap().start().await.unwrap();
+    node.hold_feed("outbox", skiff::Cursor::START).await.unwrap();
+    for item in 0..10 {
+        node.command(item).await.unwrap();
+    }
+    store.0.free.store(0, Ordering::SeqCst);
+    eventually("a full disk", async || node.status().await.disk_full).await;
+    node.hold_feed("outbox", node.cursor()).await.unwrap_err();
+
+    let delivered = &std::sync::Mutex::new(Vec::new());
+    let relay = node.relay("outbox", |_, item: u8| async move {
+        tokio::time::sleep(std::time::Duration::from_millis(60)).await;
+        delivered.lock().unwrap().push(item);
+        Ok::<_, String>(())
+    });
+    tokio::time::timeout(std::time::Duration::from_secs(10), relay).await.unwrap_err();
+    assert_eq!(*delivered.lock().unwrap(), Vec::from_iter(0..10));
+}
+
 #[tokio::test]
 async fn rejected_write_triggers_free_space_check_and_one_event() {
     let store = Gauged::default();

@@ -1,4 +1,4 @@
-//! Keeps the feed after the [holds](FeedHold), as far as their bound allows.
+//! Keeps the feed after the [holds](FeedHold).
 //!
 //! A hold normally keeps the log. A member that installed a snapshot has no log before it, so it
 //! copies that part of the feed from a peer, and keeps the log after it:
@@ -8,40 +8,49 @@
 //!       |  copied chunks   |        log         |
 //! ```
 //!
-//! The bound applies to both parts together.
+//! A lack of space never ends a hold. The node refuses commands instead, and names the oldest hold.
+//! A member that can store no further entry learns from its peers when a hold has [moved](release).
 //!
-//! A hold that this node has compacted past still keeps the remaining log, up to the same bound.
-//! The consumer may be reading from another member, and can use this node again once its hold has
-//! advanced into that log.
+//! Only the user can set a *bound*, which applies to both parts together. A hold that this node has
+//! compacted past still keeps the remaining log, up to the same bound. The consumer may be reading
+//! from another member, and can use this node again once its hold has advanced into that log.
 
-mod bound;
 mod chunks;
 mod copy;
-mod history_size;
 mod log_size;
 mod promotion;
+mod release;
 mod server;
 
 use skiff_core::{Index, NodeId, Raft, Run};
 use skiff_storage::DiskSpace;
 use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
-pub use self::bound::OtherHolds;
-use self::{
-    bound::Usage, copy::FeedCopy, history_size::HistorySize, log_size::LogSize, server::FeedServer,
-};
+use self::{copy::FeedCopy, log_size::LogSize, release::Release, server::FeedServer};
 use super::Member;
 use crate::{
     context::Context,
     event::Event,
     feed_task::{CopiedChunk, FeedResult, FeedTask},
     level::FEED_HOLDS,
-    sessions::FeedHold,
+    sessions::{FeedHold, HoldChange},
     status::HeldLog,
 };
 
 /// The profile of a node that does not run as a member yet, and so serves no feed.
-const NOT_STARTED: FeedProfile = FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO };
+const NOT_STARTED: FeedProfile =
+    FeedProfile { first: Index(u64::MAX), complete_at: Index::ZERO, released: Index::ZERO };
+/// An advance must pass at least this much log to count as freeing space, even without segments.
+const FREED_MIN: u64 = 1 << 20;
+
+/// The space that one hold takes.
+#[derive(Clone, Copy, Debug)]
+struct Usage {
+    /// The size of its entries, without the items of copied ones.
+    log_bytes: u64,
+    /// The same with those items.
+    disk_bytes: u64,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
@@ -52,17 +61,12 @@ pub(crate) struct Retention {
     /// Whether a hold could be unknown at the last update.
     awaits_holds: bool,
     size: LogSize,
-    history: HistorySize,
     /// The log's base at the last update, and the index after which it was to be kept.
     base: Index,
     kept: Option<Index>,
     /// Holds before this index have exceeded their bound here. Copying them would do so again.
     exceeded_before: Index,
-    /// The space that dropping the kept holds would free, and the same for the host's other groups.
-    freeable: u64,
-    others: OtherHolds,
-    /// Whether the last update dropped a hold to free space.
-    is_freeing: bool,
+    release: Release,
     copy: FeedCopy,
     server: FeedServer,
 }
@@ -79,16 +83,22 @@ impl Retention {
         self.holds = Some(holds);
     }
 
-    pub(crate) const fn freeable(&self) -> u64 {
-        self.freeable
-    }
-
     pub(crate) fn ignores_holds(&self) -> bool {
         self.kept.is_none() && self.holds.as_ref().is_some_and(|holds| !holds.is_empty())
     }
 
-    pub(crate) const fn set_others(&mut self, others: OtherHolds) {
-        self.others = others;
+    /// Whether a change releases a hold, or lets the log free a segment. Such changes are few, so
+    /// they cannot use up the last free space, as an advance after every item could.
+    pub(crate) fn is_freed_by(&self, change: &HoldChange, raft: &Raft, cx: &Context) -> bool {
+        let Some(hold) = self.ours(cx).find(|hold| hold.name == change.name()) else {
+            return false;
+        };
+        let HoldChange::Hold(advanced) = change else { return true };
+        let is_oldest = self.ours(cx).all(|other| other.index >= hold.index);
+        let before = self.usage(hold.index, raft).disk_bytes;
+        let after = self.usage(advanced.index, raft).disk_bytes;
+        let segment = cx.space().room().map_or(0, |room| room.step);
+        is_oldest && before.saturating_sub(after) >= segment.max(FREED_MIN)
     }
 
     pub(crate) fn write_started(&mut self, entries: &Run, member: &mut Member, cx: &mut Context) {
@@ -107,17 +117,11 @@ impl Retention {
     pub(crate) fn space_measured(&mut self, room: &DiskSpace, member: &Member, cx: &Context) {
         self.size.measured(member.raft.base().index, room, cx.space().is_unwritable());
         self.copy.space_measured();
-        if self.kept.is_some() && cx.space().why_full().is_some() {
-            self.history.request();
-        }
     }
 
     /// Compacts what is no longer held. Doing so at each change of a hold would double its writes.
     pub(crate) fn tick(&mut self, member: &mut Member, cx: &mut Context) {
         self.update(member, cx);
-        if self.is_freeing && !keeps_window(cx) {
-            member.raft.drop_trailing_window();
-        }
         member.raft.resume_compaction();
     }
 
@@ -136,6 +140,7 @@ impl Retention {
     pub(crate) fn update(&mut self, member: &mut Member, cx: &mut Context) {
         let applied = member.applied();
         let base = member.raft.base().index;
+        self.release.update(member, cx);
         // An installed snapshot also moves the base, but the holds are then out of date.
         let is_restoring = applied < base;
         if !is_restoring {
@@ -150,14 +155,16 @@ impl Retention {
         self.awaits_holds = is_unknown || (is_in_use && is_restoring);
 
         // An unknown hold may need any chunk. But the wait for it can last as long as the disk is
-        // full, so it protects the copy only within the bound.
+        // full, so it keeps the copy only within the bound.
         let keeps_copy = self.awaits_holds && !self.copy_exceeds_bound(&member.raft, cx);
         let held = self.holds_within_bound(keeps_copy, &member.raft, cx);
         // An entry that is not replayed yet may hold any part of the log, so all of it stays,
         // within the bound.
         let for_replay = is_unknown.then_some(base);
+        let for_replay = for_replay.map(|base| base.max(self.release.index()));
         let for_replay = for_replay.filter(|_| !self.exceeds_bound(base, &member.raft, cx));
         self.kept = held.iter().map(|index| base.max(*index)).chain(for_replay).min();
+        self.report_oldest(&member.raft, cx);
         if is_in_use {
             self.update_copy(held, keeps_copy, member, cx);
         }
@@ -176,12 +183,15 @@ impl Retention {
         };
         if self.copy.is_listing() {
             // Peers must not conclude that the node has no copy. It answers them that it is busy.
-            return FeedProfile { first: Index(1), complete_at: Index::ZERO };
+            return FeedProfile { first: Index(1), ..NOT_STARTED };
         }
         let is_complete = !self.awaits_holds && self.copy.expected_from().is_none();
+        // The holds of another instance count too, which errs on the side of keeping the log.
+        let oldest = self.holds.iter().flatten().map(|hold| hold.index).min();
         FeedProfile {
             first: self.first_available(member),
             complete_at: if is_complete { member.applied() } else { Index::ZERO },
+            released: oldest.unwrap_or_else(|| member.applied()),
         }
     }
 
@@ -191,10 +201,7 @@ impl Retention {
     }
 
     pub(crate) fn next_task(&mut self) -> Option<FeedTask> {
-        self.copy
-            .next_task()
-            .or_else(|| self.server.next_task())
-            .or_else(|| self.history.next_task())
+        self.copy.next_task().or_else(|| self.server.next_task())
     }
 
     pub(crate) fn task_done(&mut self, result: FeedResult, cx: &mut Context) {
@@ -203,7 +210,6 @@ impl Retention {
             FeedResult::ListFailed => self.copy.list_failed(cx),
             FeedResult::Stored(chunk) => self.copy.stored(chunk, cx),
             FeedResult::Removed => self.copy.removed(),
-            FeedResult::HistoryMeasured(segments) => self.history.measured(segments),
             FeedResult::Read { peer, chunk } => self.server.read(peer, chunk, cx),
         }
     }
@@ -230,13 +236,17 @@ impl Retention {
         let base = raft.base().index;
         let held = |hold: &FeedHold| {
             let is_ours = hold.instance == cx.local.instance();
-            let usage = self.usage(hold.index, raft, cx);
+            let usage = self.usage(hold.index, raft);
             let missing = self.copy.chunks().first_missing(hold.index.next());
             let is_expected = self.expected_from().is_some_and(|from| from <= missing);
             HeldLog {
                 hold: hold.clone(),
                 bytes: if is_ours { usage.log_bytes } else { 0 },
-                limit: bound::limit(self.others, cx),
+                limit: cx
+                    .local
+                    .settings
+                    .feed_hold_bytes
+                    .min(cx.space().hold_capacity(usage.log_bytes)),
                 is_complete: is_ours && missing > base,
                 is_copying: is_ours && missing <= base && is_expected,
             }
@@ -250,6 +260,21 @@ impl Retention {
         self.holds.iter().flatten().filter(move |hold| hold.instance == instance)
     }
 
+    /// The index after which a hold needs the feed.
+    fn start_of(&self, hold: &FeedHold) -> Index {
+        hold.index.max(self.release.index())
+    }
+
+    /// Records the hold that keeps the most space, so that refusals for lack of space can name it.
+    fn report_oldest(&self, raft: &Raft, cx: &mut Context) {
+        let is_kept = |hold: &&FeedHold| !self.exceeds_bound(self.start_of(hold), raft, cx);
+        let Some(oldest) = self.ours(cx).filter(is_kept).min_by_key(|hold| hold.index) else {
+            return cx.log.clear_oldest_hold();
+        };
+        let bytes = self.usage(self.start_of(oldest), raft).disk_bytes;
+        cx.log.set_oldest_hold(&oldest.name, bytes);
+    }
+
     fn first_available(&self, member: &Member) -> Index {
         self.copy.chunks().start_of_run_before(member.raft.base().index.next())
     }
@@ -257,8 +282,8 @@ impl Retention {
     /// Reports the holds that the log was compacted past, now that it starts after `base`.
     fn report_compacted(&mut self, base: Index, cx: &mut Context) {
         let was_ignored = |hold: &&FeedHold| {
-            (self.base..base).contains(&hold.index)
-                && self.kept.is_none_or(|kept| hold.index < kept)
+            let start = self.start_of(hold);
+            (self.base..base).contains(&start) && self.kept.is_none_or(|kept| start < kept)
         };
         let lost: Vec<_> = self.ours(cx).filter(was_ignored).cloned().collect();
         for hold in lost {
@@ -268,7 +293,7 @@ impl Retention {
 
     fn report_exceeded(&mut self, FeedHold { name, index, .. }: FeedHold, cx: &mut Context) {
         self.exceeded_before = self.exceeded_before.max(index.next());
-        let limit = bound::limit(self.others, cx);
+        let limit = cx.local.settings.feed_hold_bytes;
         cx.local.emit(Event::FeedHoldExceeded { name, index, limit });
     }
 
@@ -281,20 +306,14 @@ impl Retention {
     ) -> Vec<Index> {
         let mut held = Vec::new();
         let mut lost = Vec::new();
-        let mut freeable = 0;
-        let mut is_freeing = false;
         for hold in self.ours(cx) {
-            let usage = self.usage(hold.index, raft, cx);
-            is_freeing |= usage.exceeds_disk(self.others, cx);
-            if !usage.exceeds_bound(self.others, cx) {
-                held.push(hold.index);
-                freeable = usage.freeable.max(freeable);
-            } else if (self.exceeded_before..self.base).contains(&hold.index) && !keeps_copy {
+            let start = self.start_of(hold);
+            if !self.exceeds_bound(start, raft, cx) {
+                held.push(start);
+            } else if (self.exceeded_before..self.base).contains(&start) && !keeps_copy {
                 lost.push(hold.clone());
             }
         }
-        self.freeable = freeable;
-        self.is_freeing = is_freeing;
         for hold in lost {
             self.report_exceeded(hold, cx);
         }
@@ -302,7 +321,7 @@ impl Retention {
     }
 
     fn exceeds_bound(&self, index: Index, raft: &Raft, cx: &Context) -> bool {
-        self.usage(index, raft, cx).exceeds_bound(self.others, cx)
+        self.usage(index, raft).log_bytes >= cx.local.settings.feed_hold_bytes
     }
 
     /// Whether a hold that needs all chunks would exceed the bound.
@@ -311,25 +330,10 @@ impl Retention {
     }
 
     /// The space that a hold at `index` takes.
-    fn usage(&self, index: Index, raft: &Raft, cx: &Context) -> Usage {
-        let in_log = index.max(raft.base().index);
-        let log = self.size.after(in_log);
+    fn usage(&self, index: Index, raft: &Raft) -> Usage {
+        let log = self.size.after(index.max(raft.base().index));
         let copied = self.copy.chunks().size_after(index);
-        // Compaction stops here, with or without the hold.
-        let mut end = raft.compactable();
-        if keeps_window(cx) {
-            end = end.min(raft.trailing_window_start());
-        }
-        let mut freeable = copied.disk_bytes + self.history.between(in_log, end);
-        if self.size.is_measured(in_log) {
-            freeable += log.saturating_sub(self.size.after(end));
-        }
-        Usage {
-            log_bytes: log + copied.log_bytes,
-            disk_bytes: log + copied.disk_bytes,
-            copied_bytes: copied.disk_bytes,
-            freeable,
-        }
+        Usage { log_bytes: log + copied.log_bytes, disk_bytes: log + copied.disk_bytes }
     }
 
     /// Continues the copy for those of the `held` indexes that precede the log.
@@ -355,12 +359,6 @@ impl Retention {
             self.copy.remove_unheld(&held);
         }
     }
-}
-
-/// Whether the log keeps its trailing window when a hold is dropped to free space. A group's does
-/// not: the windows of many groups would fill the volume, and each could hide a whole hold.
-const fn keeps_window(cx: &Context) -> bool {
-    cx.local.settings.group.is_none()
 }
 
 #[cfg(test)]
@@ -437,54 +435,27 @@ mod tests {
     }
 
     #[test]
-    fn a_large_hold_is_dropped_when_its_space_is_needed() {
-        for (free, keeps) in [(300 * MEBI, true), (50 * MEBI, false), (0, false)] {
+    fn a_large_hold_is_kept_however_little_space_is_free() {
+        for free in [300 * MEBI, 50 * MEBI, 0] {
             for (own, step) in [(0, 0), (MEBI, SEGMENT)] {
                 let room = room(free, own, step, 96 * MEBI);
-                assert_eq!(Restarted::new(None).keeps_hold_with(room.clone()), keeps, "{room:?}");
+                assert!(Restarted::new(None).keeps_hold_with(room.clone()), "{room:?}");
             }
         }
     }
 
     #[test]
-    fn the_groups_of_a_host_share_one_protected_size() {
-        // The group's hold, the number and the size of the other holds, and whether it is kept.
-        let cases = [
-            (400_000, 999, 400_000, false),
-            (19 * MEBI, 19, 19 * MEBI, false),
-            (400_000, 999, 1000, true),
-            (10_000, 999, 400_000, true),
-        ];
-        for (bytes, groups, each, keeps) in cases {
+    fn a_group_is_refused_while_its_host_has_space_for_the_others() {
+        // The margin is four times the hold, but at most an eighth of the volume.
+        let cases = [(96, 69, true), (96, 71, false), (10, 59, true), (10, 61, false)];
+        for (held, free, is_refused) in cases {
             let mut node = Restarted::new(None);
-            node.retention.set_others(OtherHolds { groups, bytes: groups * each });
-            assert_eq!(node.keeps_hold_with(room(0, 0, 0, bytes)), keeps, "{bytes}, {each}");
-            assert_eq!(node.retention.freeable() > 0, keeps);
+            node.cx.local.settings.group = Some(1);
+            node.keeps_hold_with(room(300 * MEBI, 0, 0, held * MEBI));
+            node.keeps_hold_with(room(free * MEBI, 0, 0, held * MEBI));
+            let refusal = node.cx.space().refusal(0);
+            assert_eq!(refusal.is_some(), is_refused, "{held} MiB held, {free} MiB free");
+            assert!(refusal.is_none_or(|it| it.reason.contains("feed hold `a`")));
         }
-    }
-
-    #[test]
-    fn a_hold_is_kept_if_the_trailing_window_would_keep_most_of_it() {
-        let mut node = Restarted::new(None);
-        node.member.raft.set_keep_entries(9);
-        assert!(node.keeps_hold_with(room(0, 0, 0, 30 * MEBI)));
-    }
-
-    #[test]
-    fn a_group_that_drops_its_hold_for_space_drops_its_trailing_window_too() {
-        let mut node = Restarted::new(None);
-        node.cx.local.settings.group = Some(1);
-        node.member.raft.set_keep_entries(100);
-        assert!(!node.keeps_hold_with(room(0, 0, 0, 30 * MEBI)));
-        node.retention.tick(&mut node.member, &mut node.cx);
-        assert_eq!(node.member.raft.base(), node.member.raft.snapshot());
-    }
-
-    #[test]
-    fn a_hold_is_kept_while_no_snapshot_covers_its_entries() {
-        let mut node = Restarted::new(None);
-        assert!(node.keeps_hold_with(room(300 * MEBI, 0, 0, 200_000)));
-        node.retention.size.add(Index(100), 96 * MEBI);
-        assert!(node.keeps_hold_with(room(0, 0, 0, 96 * MEBI + 200_000)));
     }
 }

@@ -27,6 +27,9 @@
 //! the disk, so with one, each byte of log counts three times, and the watermark rises to fit the
 //! data that the state machine has yet to write.
 //!
+//! A feed hold keeps the log from shrinking, so each refusal names the oldest hold. A host's group
+//! with a hold also leaves a *margin* above the watermark, in which the other groups go on.
+//!
 //! [`space_policy`] has the thresholds and their arithmetic. This module keeps the state.
 //!
 //! # An example
@@ -80,6 +83,16 @@ pub(crate) struct Space {
     /// The space that the log may take soon: a segment, less if it has spare ones.
     log_growth: u64,
     store_reserve: StoreReserve,
+    oldest_hold: Option<OldestHold>,
+    /// Whether the log belongs to one of a host's groups.
+    is_group: bool,
+}
+
+/// The feed hold that keeps the most space.
+#[derive(Debug)]
+struct OldestHold {
+    name: String,
+    bytes: u64,
 }
 
 /// Why writes are refused.
@@ -128,7 +141,65 @@ impl Space {
 
     /// Like [`refuses`](Self::refuses), with the cause.
     pub(crate) fn refusal(&self, size: usize) -> Option<WriteRefusal> {
-        Some(WriteRefusal { reason: self.refuses(size)?, cause: self.cause() })
+        Some(self.with_hold(WriteRefusal { reason: self.refuses(size)?, cause: self.cause() }))
+    }
+
+    /// Adds the oldest feed hold to a refusal for lack of space, here or on another member.
+    pub(crate) fn with_hold(&self, mut refusal: WriteRefusal) -> WriteRefusal {
+        if let Some(OldestHold { name, bytes }) = &self.oldest_hold
+            && refusal.cause == RefusalCause::NoSpace
+        {
+            refusal.reason = format!(
+                "{}; the feed hold `{name}` keeps about {} of log: advance or release it to free \
+                 that space",
+                refusal.reason,
+                Bytes(*bytes)
+            );
+        }
+        refusal
+    }
+
+    /// Every write calls this, so it allocates only for another hold.
+    pub(super) fn set_oldest_hold(&mut self, name: &str, bytes: u64) {
+        match &mut self.oldest_hold {
+            Some(hold) if hold.name == name => hold.bytes = bytes,
+            other => *other = Some(OldestHold { name: name.to_owned(), bytes }),
+        }
+    }
+
+    pub(super) fn clear_oldest_hold(&mut self) {
+        self.oldest_hold = None;
+    }
+
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.oldest_hold.as_ref().map_or(0, |hold| hold.bytes)
+    }
+
+    /// The size at which a hold of `bytes` would fill the disk. It is at least the reserve, since
+    /// a smaller hold is not the reason for a full disk.
+    pub(crate) fn hold_capacity(&self, bytes: u64) -> u64 {
+        let Some(room) = &self.room else { return u64::MAX };
+        let reserve = self.budget.map_or(0, |budget| budget.reserve);
+        bytes.saturating_add(room.free).max(reserve)
+    }
+
+    pub(super) const fn set_group(&mut self, is_group: bool) {
+        self.is_group = is_group;
+    }
+
+    /// The space that ordinary commands leave to the host's other groups. It follows the hold
+    /// between measurements, in which a busy group can fill a small volume.
+    fn margin(&self, room: &DiskSpace) -> u64 {
+        if self.is_group { space_policy::hold_margin(room, self.held_bytes()) } else { 0 }
+    }
+
+    /// Whether the node has a hold, and needs the rest of its space to store the hold's release.
+    pub(crate) fn is_reserve_spent(&self) -> bool {
+        let has_store_reserve = matches!(self.store_reserve, StoreReserve::Intact { .. });
+        self.oldest_hold.is_some()
+            && self.is_full()
+            && !has_store_reserve
+            && !self.fits_in_reserve(0)
     }
 
     /// Whether the store refuses writes for a reason that free space would not end.
@@ -148,7 +219,7 @@ impl Space {
             return Some(reason.to_owned());
         }
         let (budget, room) = self.budget.zip(self.room.as_ref())?;
-        let left = self.left(budget);
+        let left = self.left(budget).after(self.margin(room));
         if left.fits_command(size as u64) {
             return None;
         }
@@ -163,7 +234,9 @@ impl Space {
 
     /// Whether entries of this size leave the reserve untouched, so that none would be refused.
     pub(crate) fn fits_run(&self, size: usize) -> bool {
-        let fits = |budget| self.left(budget).fits_above_reserve(self.copies() * size as u64);
+        let margin = self.room.as_ref().map_or(0, |room| self.margin(room));
+        let bytes = self.copies() * size as u64 + margin;
+        let fits = |budget| self.left(budget).fits_above_reserve(bytes);
         self.why_full().is_none() && self.budget.is_none_or(fits)
     }
 
@@ -233,7 +306,8 @@ impl Space {
     pub(crate) fn needs_checkpoint(&self, reserve: u64) -> bool {
         let Some((cache, room)) = self.machine_cache.zip(self.room.as_ref()) else { return false };
         let without_cache = space_policy::watermark_with_machine(room, reserve, 0, self.log_growth);
-        let would_recover = space_policy::needed_if_low(room, without_cache, true).is_none();
+        let would_recover =
+            space_policy::needed_if_low(room, without_cache + self.margin(room), true).is_none();
         self.is_low() && would_recover && (1..=room.free).contains(&cache)
     }
 
@@ -320,7 +394,7 @@ impl Space {
 
     /// The reason to refuse commands, if this measurement makes or keeps the disk full.
     fn why_low(&self, room: &DiskSpace, reserve: u64) -> Option<String> {
-        let watermark = self.watermark(room, reserve);
+        let watermark = self.watermark(room, reserve).saturating_add(self.margin(room));
         let Some(needed) = space_policy::needed_if_low(room, watermark, self.is_low()) else {
             // On a small volume, the free space can be above the watermark but below a segment.
             return (self.store_reserve == StoreReserve::Draining).then(|| {

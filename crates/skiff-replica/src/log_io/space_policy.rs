@@ -22,7 +22,7 @@
 //! 1. [`log_per_snapshot`]: large entries no longer postpone a snapshot.
 //! 2. [`padding_limit`]: less padding makes a snapshot due.
 //! 3. [`retained_log_limit`]: less log is retained for slow members.
-//! 4. [`hold_limit`]: a feed hold is dropped, if that frees at least [`protected_hold_bytes`].
+//! 4. [`hold_margin`]: on a host, the disk counts as full for a group with a feed hold.
 //! 5. [`fits_snapshot`]: the next snapshot may not fit. Backups are streamed from the state machine
 //!    if the driver can do that, and a durable state machine writes its cache before a snapshot.
 //! 6. [`watermark`]: the disk counts as full. The node refuses ordinary commands, and takes
@@ -30,14 +30,14 @@
 //!    or at most half a segment if the log has preallocated space.
 //! 7. [`is_below_snapshot_floor`]: the driver writes the rest of a snapshot only if all of it fits.
 //! 8. [`Budget::fits_in_reserve`]: even commands that free space are refused. What remains is for
-//!    elections.
+//!    elections, and for the changes of feed holds that free the log.
 //!
-//! `snapshot/schedule.rs` acts on 1, 2, 3 and 5, `apply/retention/bound.rs` on 4, `space.rs` on 6
-//! and 8, and the driver's `space_guard.rs` on 7.
+//! `snapshot/schedule.rs` acts on 1, 2, 3 and 5, `space.rs` on 4, 6 and 8, and the driver's
+//! `space_guard.rs` on 7.
 //!
 //! # An example
 //!
-//! A volume of 10 GiB has a log of 120 MiB, all of which a feed hold keeps. Segments have 16 MiB
+//! A volume of 10 GiB has a log of 120 MiB, of which a feed hold keeps 6 MiB. Segments have 16 MiB
 //! and are not preallocated. The last snapshot had 16 MiB, and the log has grown by 64 MiB since,
 //! so the next may have 80 MiB. The settings are the defaults, and the state machine is not durable.
 //! With these sizes, the thresholds are:
@@ -47,7 +47,7 @@
 //! | 1. Large entries | 4,096 | Fixed |
 //! | 2. Padding | 904 | (904 + 120) / 4 is the usual limit of 256 |
 //! | 3. Retained log | 136 | (136 + 120) / 2 is the usual limit of 128 |
-//! | 4. Feed hold | 120 | (120 + 120) / 2 is the size of the hold |
+//! | 4. Feed hold | 120 | The watermark plus four times the hold |
 //! | 5. Next snapshot | 112 | 80 plus two segments |
 //! | 6. Watermark | 96 | `reserve_bytes` of 64 plus two segments |
 //! | 7. Snapshot floor | 32 | Fixed on a volume of 1 GiB or more |
@@ -118,32 +118,17 @@ pub(crate) fn retained_log_limit(
 
 // 4. Feed holds
 
-/// Holds take at most this fraction of the space available to the log.
-const HOLD_DIVISOR: u64 = 2;
+/// The margin is a multiple of the hold's size, because a journal takes space in whole segments.
+const HOLD_MARGIN_FACTOR: u64 = 4;
+/// The margin is at most this fraction of the volume, unless that is less than a few segments.
+const HOLD_MARGIN_DIVISOR: u64 = 8;
+const HOLD_MARGIN_SMALL_VOLUME: u64 = 16 << 20;
 
-/// The size from which a hold takes too much of the disk. The space of `copied_bytes`, which are
-/// outside the log, is available to holds too, but the store does not count it.
-pub(crate) const fn hold_limit(available: u64, copied_bytes: u64) -> u64 {
-    available.saturating_add(copied_bytes) / HOLD_DIVISOR
-}
-
-/// The least space that dropping a hold must free. Less would not restore the free space that the
-/// node needs for commands.
-///
-/// The groups of a host share this size. `other_groups` of them have holds, and dropping those
-/// would free `other_bytes`.
-pub(crate) fn protected_hold_bytes(
-    room: Option<&DiskSpace>,
-    reserve_bytes: u64,
-    other_groups: u64,
-    other_bytes: u64,
-) -> u64 {
-    let Some(room) = room else { return reserve_bytes.max(1) };
-    let whole = watermark(room, reserve_bytes);
-    let equal_part = whole / other_groups.saturating_add(1);
-    let unused = whole.saturating_sub(other_bytes);
-    // The log frees whole segments. One that lacks its next segment has filled half of the last.
-    equal_part.max(unused).max(room.step / 2).max(1)
+/// The space above the watermark that a group whose holds keep `held_bytes` leaves to the other
+/// groups of its host. The group with the largest hold is thus refused first.
+pub(super) fn hold_margin(room: &DiskSpace, held_bytes: u64) -> u64 {
+    let limit = HOLD_MARGIN_SMALL_VOLUME.max(room.total / HOLD_MARGIN_DIVISOR);
+    held_bytes.saturating_mul(HOLD_MARGIN_FACTOR).min(limit)
 }
 
 // 5. The next snapshot
@@ -306,12 +291,11 @@ mod tests {
         let room = DiskSpace { log: 120 * MEBI, ..room(free, 10 << 30) };
         let available = available_to_log(&room);
         let watermark = watermark(&room, RESERVE);
-        let protected = protected_hold_bytes(Some(&room), RESERVE, 0, 0);
         [
             log_per_snapshot(16 * MEBI, 100, 64 * MEBI, free) == 16 * MEBI,
             padding_limit(false, 16 * MEBI, available) < 256 * MEBI,
             retained_log_limit(None, 16 * MEBI, available) < 128 * MEBI,
-            room.log >= hold_limit(available, 0) && room.log >= protected,
+            needed_if_low(&room, watermark + hold_margin(&room, 6 * MEBI), false).is_some(),
             !fits_snapshot(&room, 80 * MEBI),
             needed_if_low(&room, watermark, false).is_some(),
             is_below_snapshot_floor(&room),

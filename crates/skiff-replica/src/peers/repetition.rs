@@ -64,6 +64,8 @@ impl Announcement {
         if let Some(feed) = &mut profile.feed {
             // Zero means that the copy is incomplete. Any other value is the applied index.
             feed.complete_at = feed.complete_at.min(Index(1));
+            // Only a member that lags needs this index.
+            feed.released = Index::ZERO;
         }
         Self { hello, profile, committed, leader_commit, due: Index::ZERO, sends: 1, sent_at: now }
     }
@@ -135,7 +137,7 @@ mod tests {
         let mut hello = Hello { durable: index, committed: index, ..Hello::default() };
         let mut profile = Profile::default();
         profile.fitness = Fitness::Fit;
-        profile.feed = Some(FeedProfile { first: Index(2), complete_at: index });
+        profile.feed = Some(FeedProfile { first: Index(2), complete_at: index, released: index });
         change(&mut hello, &mut profile);
         Announcement::new(hello, profile, index, now)
     }

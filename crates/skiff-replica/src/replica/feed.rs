@@ -14,11 +14,11 @@ impl Replica {
         self.retention.expected_from()
     }
 
-    /// The space that dropping the node's feed holds would free.
+    /// The estimated space that the node's feed holds keep.
     #[must_use]
     #[inline]
-    pub const fn freeable_hold_bytes(&self) -> u64 {
-        self.retention.freeable()
+    pub fn held_bytes(&self) -> u64 {
+        self.cx.space().held_bytes()
     }
 
     /// Whether there are holds, but each belongs to another instance or has exceeded its bound.

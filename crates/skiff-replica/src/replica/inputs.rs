@@ -85,7 +85,7 @@ impl Replica {
                     if self.cx.space().needs_checkpoint(self.cx.local.settings.reserve_bytes) {
                         member.checkpoint(&mut self.cx.local);
                     }
-                    // How much log may be retained depends on the free space.
+                    // A member that is short of space follows the holds of its peers.
                     self.retention.tick(member, &mut self.cx);
                 }
                 // A leader with a full disk transfers leadership to a voter that has space.
@@ -149,6 +149,10 @@ impl Replica {
                 // commands until a hello says so.
                 if was_unwritable && !cx.space().is_unwritable() {
                     self.broadcast_hello();
+                }
+                // The leader could use up the rest of the space before the next periodic profile.
+                if self.cx.space().is_reserve_spent() {
+                    self.broadcast_profile();
                 }
             }
             (Phase::Member(member), Input::WriteFailed { write, cause, reason }) => {

@@ -109,6 +109,7 @@ impl Replica {
         }
         profile.imported_state = settings.imported_state;
         profile.store_blocked = self.cx.space().is_blocked();
+        profile.reserve_spent = self.cx.space().is_reserve_spent();
         profile.compares_on_request = local.settings.compare_every.is_none();
         profile.fitness = match &self.phase {
             _ if self.shutdown.is_some() => Fitness::Stopping,

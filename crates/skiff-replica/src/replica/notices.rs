@@ -49,8 +49,6 @@ impl Replica {
             Notice::StoreReserve(reserve) => self.cx.log.set_store_reserve(reserve),
             Notice::MemoryLimit(bytes) => self.limit_memory(bytes),
             Notice::WallClock(unix_time) => self.environment.set_wall_clock(now, unix_time),
-            // The holds of other nodes on the same volume compete for its space.
-            Notice::OtherHolds(others) => self.retention.set_others(others),
             // A superseded node serves nothing and dials no address.
             Notice::FormerMembers(_) if self.phase.superseded_by().is_some() => {}
             Notice::FormerMembers(former) => {
@@ -127,7 +125,7 @@ impl Replica {
 
     fn reclaim_log(&mut self) {
         let Some(member) = self.phase.member() else { return };
-        // A sleeping group would not notice that its hold now takes too much space.
+        // A sleeping group may not have compacted the log since its hold has moved.
         self.retention.tick(member, &mut self.cx);
         self.snapshots.trim_log(member, &mut self.cx);
     }

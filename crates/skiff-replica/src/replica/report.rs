@@ -64,7 +64,7 @@ pub(super) fn status(replica: &Replica) -> Status {
     let members = view.members.into_iter().flat_map(|members| &members.nodes);
     let versions = members.map(|(id, node)| (*id, cx.peers.machine_version(*id, node, &cx.local)));
     // A leader also refuses writes while its quorum needs a voter whose disk is full.
-    let quorum = || full_quorum(view.raft?, cx.links(), &cx.local);
+    let quorum = || Some(cx.space().with_hold(full_quorum(view.raft?, cx.links(), &cx.local)?));
     let refusal = cx.space().refusal(0).or_else(quorum);
     let lacks_space = cx.space().is_low() || (cx.space().is_full() && !cx.space().is_blocked());
     let dials = || cx.links().dials().iter();

@@ -420,6 +420,7 @@ impl Replica {
         } else if !raft.holds_proposals()
             && let Some(full) =
                 validation::check_space(proposal, raft, cx.space(), cx.links(), &cx.local)
+            && !self.frees_held_log(proposal, raft)
         {
             return Some(full);
         } else if let (Phase::Member(member), Some(_)) =
@@ -432,6 +433,13 @@ impl Replica {
             return Some(full);
         }
         validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
+    }
+
+    /// Whether a proposal may use the space that remains after the reserve, because the node could
+    /// otherwise never compact its log again.
+    fn frees_held_log(&self, proposal: &Proposal, raft: &Raft) -> bool {
+        let Proposal::Hold(change) = proposal else { return false };
+        !self.cx.space().is_unwritable() && self.retention.is_freed_by(change, raft, &self.cx)
     }
 
     /// Refuses a command. A leader without space defers it instead if a leadership transfer may

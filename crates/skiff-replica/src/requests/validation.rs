@@ -199,7 +199,7 @@ pub(crate) fn check_space(
     // Ordinary commands are refused once only the log's reserve of disk space is left. Commands
     // that free space may use the reserve, or a full cluster could never delete anything.
     let has_reserve = own.is_none() || space.fits_in_reserve(proposal.size());
-    let refusal = own.or_else(|| full_quorum(raft, links, local))?;
+    let refusal = own.or_else(|| Some(space.with_hold(full_quorum(raft, links, local)?)))?;
     // Only a command outside a session qualifies: a session would store the response, which may be
     // as large as the deleted data.
     let frees_space = |command| local.settings.class_of(command).frees_space;
@@ -209,8 +209,16 @@ pub(crate) fn check_space(
         Proposal::Hold(_) => true,
         _ => false,
     };
-    let uses_reserve = has_reserve && may_use_reserve;
+    let uses_reserve = has_reserve && may_use_reserve && !is_quorum_spent(raft, links, local);
     (!uses_reserve).then(|| refusal.into())
+}
+
+/// Whether the leader needs a voter that has only the space left to store the release of a hold.
+fn is_quorum_spent(raft: &Raft, links: &Links, local: &Local) -> bool {
+    let is_spent = |id| links.path(id).map(|link| links.profile(link).reserve_spent);
+    let members = raft.membership();
+    let has_reserve = |id| id == local.id() || is_spent(id) == Some(false);
+    members.members().any(|id| is_spent(id) == Some(true)) && !members.has_quorum(has_reserve)
 }
 
 /// Whether a leader with a quota has yet to apply the entries of earlier terms, so that its usage

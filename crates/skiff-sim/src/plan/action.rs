@@ -73,7 +73,7 @@ pub enum Restriction {
     /// A measurement of the free space is in flight. It finds exactly as much space as the log
     /// writes meanwhile, so the disk is full when the result arrives.
     SlowMeasurement,
-    /// The feed holds of other groups take the host's whole allowance, and may drain its reserve.
+    /// The host has many other groups, which may drain its reserve.
     CrowdedHost,
     /// A leader task is finishing its job, so the node must not give up its leadership. The plan
     /// must have no fault that forces a transfer, and no request that spends half its timeout.

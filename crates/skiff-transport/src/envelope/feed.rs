@@ -11,6 +11,8 @@ pub struct FeedProfile {
     pub first: Index,
     /// The sender's applied index, or zero while it expects to copy more.
     pub complete_at: Index,
+    /// At `complete_at`, the sender has no hold before this index.
+    pub released: Index,
 }
 
 /// A request for the commands from `first` to `last`.

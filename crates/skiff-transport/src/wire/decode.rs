@@ -182,6 +182,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
             let feed = FeedProfile {
                 first: Index(it.feed_first),
                 complete_at: Index(it.feed_complete_at),
+                released: Index(it.feed_released),
             };
             // A feed never starts at index zero, so zero means that the sender reports none.
             let feed = (it.feed_first > 0).then_some(feed);
@@ -205,6 +206,7 @@ fn take_body(tag: u32, part: Bytes) -> Result<Body, WireError> {
                 compares_on_request: it.compares_on_request,
                 requested_digest: Index(it.requested_digest),
                 store_blocked: it.store_blocked,
+                reserve_spent: it.reserve_spent,
                 imported_state: it.imported_state.try_into().ok(),
             }));
         }

@@ -383,6 +383,7 @@ fn profile(it: &Profile) -> pb::Profile {
         compares_on_request,
         requested_digest,
         store_blocked,
+        reserve_spent,
         imported_state,
     } = *it;
     let fitness = match fitness {
@@ -402,11 +403,13 @@ fn profile(it: &Profile) -> pb::Profile {
         last_resort,
         feed_first,
         feed_complete_at,
+        feed_released: feed.map_or(0, |feed| feed.released.0),
         compare_after,
         digest_cost,
         compares_on_request,
         requested_digest: requested_digest.0,
         store_blocked,
+        reserve_spent,
         imported_state: imported_state.map_or(0, u64::from),
     }
 }

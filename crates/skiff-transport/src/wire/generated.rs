@@ -328,8 +328,14 @@ pub struct Profile {
     /// A hash of the state that a fresh sender has imported for a new cluster. Zero if it has none.
     #[prost(fixed64, tag = "11")]
     pub imported_state: u64,
-    /// The last digest entry that the sender has appended on request. Zero if there is none.
+    /// At `feed_complete_at`, the sender has no feed hold before this index.
     #[prost(uint64, tag = "12")]
+    pub feed_released: u64,
+    /// The sender has a feed hold, and only the space left to store its release.
+    #[prost(bool, tag = "13")]
+    pub reserve_spent: bool,
+    /// The last digest entry that the sender has appended on request. Zero if there is none.
+    #[prost(uint64, tag = "14")]
     pub requested_digest: u64,
 }
 /// The log time that the sender has counted up to since its last entry. From feature level 5 on.

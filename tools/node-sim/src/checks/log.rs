@@ -15,16 +15,6 @@ pub(crate) struct Applied {
     pub(crate) digest: Option<u64>,
 }
 
-/// A command that failed, and may have added an entry with each of its attempts.
-#[derive(Debug)]
-pub(crate) struct Retried {
-    /// The [last index](Log::last_index) when the call began.
-    pub(crate) began_after: u64,
-    /// Values with a higher ID were created after the call had ended.
-    pub(crate) last_id: u32,
-    pub(crate) bytes: u64,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     entries: BTreeMap<u64, Applied>,
@@ -37,7 +27,6 @@ pub(crate) struct Log {
     tokens: BTreeMap<u64, usize>,
     /// The highest token of the instances that this one was restored or recovered from.
     earlier_token: u64,
-    retried: Vec<Retried>,
 }
 
 /// Merges two observations of one property. Returns `false` if they differ.
@@ -70,27 +59,6 @@ impl Log {
     /// The last entry that is known to have executed a command.
     pub(crate) fn last_index(&self) -> u64 {
         self.entries.last_key_value().map_or(0, |(index, _)| *index)
-    }
-
-    pub(crate) fn record_retried(&mut self, command: Retried) {
-        self.retried.push(command);
-    }
-
-    /// Estimates the size of the attempts of those commands, in a log that ends at `end`.
-    ///
-    /// An attempt executes no command. So every entry without a known command counts as one, from
-    /// the start of the call to the first command that was created after its end.
-    pub(crate) fn retried_bytes(&self, end: u64) -> u64 {
-        let mut total = 0;
-        for Retried { began_after, last_id, bytes } in &self.retried {
-            let is_later = |entry: &Applied| entry.value.is_some_and(|value| value.id > *last_id);
-            let attempts = (began_after + 1..=end)
-                .map(|index| self.entries.get(&index))
-                .take_while(|entry| !entry.is_some_and(is_later))
-                .filter(Option::is_none);
-            total += attempts.count() as u64 * bytes;
-        }
-        total
     }
 
     pub(crate) fn record_passed(&mut self, indexes: Range<u64>) {

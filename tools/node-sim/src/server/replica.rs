@@ -316,12 +316,12 @@ fn check_space_reports(world: &World, status: &Status) {
         let reason = &status.writes_refused;
         require!(!world.has_ample_space(), Space, "{name} reports a full disk: {reason:?}");
     }
-    // A hold may take half of the free space, and a full disk protects at most a twentieth of it.
+    // A hold may take all of the free space.
     let limit_min = world.plan.hardware.volume_bytes as u64 / 16;
     let has_default_limit = world.plan.settings.max_feed_hold_bytes.is_none();
     let lowest = status.feed_holds.iter().map(|hold| hold.limit_bytes).min();
     if let Some(limit) = lowest.filter(|limit| has_default_limit && *limit < limit_min) {
-        require!(!world.has_ample_space(), Holds, "{name} drops a hold at {limit} bytes");
+        require!(!world.has_ample_space(), Holds, "{name} limits a hold to {limit} bytes");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The trials in which another program fills a volume.
 //!
 //! The promises are those of "Full volume" in `docs/storage-faults.md`, and of "A host's volume"
-//! and "Holds on a disk that is filling" in `docs/limits.md`. The program takes the free space
+//! and "Holds on a full volume" in `docs/limits.md`. The program takes the free space
 //! again between the steps, but not during a start, where the manual promises nothing.
 
 use std::time::Duration;

@@ -23,8 +23,6 @@ const LARGE_WRITE: usize = 60_000;
 const MESSAGE_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn needed_member(site: Site, rng: &mut Rng) {
-    // A member that is short of space may drop a hold.
-    site.release_outbox().await;
     let [full, other] = site.followers()[..] else { unreachable!("the plan has three voters") };
     lock(&full.server.state).has_had_shortage = true;
     for _ in 0..3 {

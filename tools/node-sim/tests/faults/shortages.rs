@@ -106,7 +106,7 @@ fn a_write_of_several_batches_waits_for_a_descriptor_for_its_segment() {
     });
 }
 
-/// A sole voter whose hold is too large to be protected on a full disk, and whose next segment is
+/// A sole voter with a large hold, whose next segment is
 /// due while it has no descriptor.
 async fn refusing_without_descriptors(machine: Machine) -> Node {
     let disk = DiskPersistence::new(DATA_DIR).segment_size(64 << 10);
@@ -225,7 +225,8 @@ fn ordinary_commands_are_refused_before_they_use_up_the_reserve_of_a_host() {
         until_power_cut(machine, async move {
             let (host, _other) = group_with_hold(machine).await;
             let node = host.group(8).snapshot_after(None, None).bootstrap().start().await.unwrap();
-            node.hold_feed("stalled", Cursor::START).await.unwrap();
+            // The group has no hold, which would get it refused earlier.
+            node.ready().await.unwrap();
             machine.fill(0);
             sleep(2 * SECOND).await;
             // This is more than a group keeps free, but too little to end the journal's shortage.

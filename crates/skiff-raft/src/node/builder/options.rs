@@ -124,10 +124,9 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The most disk space that this node's log takes for a [feed hold](crate::Node::hold_feed). Beyond it,
-    /// the node compacts as if the hold did not exist. Default: 1 GiB. The limit falls to half of
-    /// the disk space available to the log, and to zero while the disk is full, but only for a hold
-    /// whose removal would free the node's reserve of disk space.
+    /// The most disk space that this node's log takes for a [feed hold](crate::Node::hold_feed).
+    /// Beyond it, the node compacts as if the hold did not exist, and **the consumer loses items**.
+    /// Default: no limit, so commands fail with `ENOSPC` once a hold has filled the disk.
     pub const fn max_feed_hold_bytes(mut self, bytes: u64) -> Self {
         self.options.max_feed_hold_bytes = bytes;
         self

@@ -288,13 +288,16 @@ async fn a_held_history_survives_a_restart_while_the_disk_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hold_whose_items_fill_the_disk_is_dropped() {
+async fn a_hold_whose_items_fill_the_disk_is_kept_until_its_release() {
     let (cluster, cursor) = large_hold::<Engine>().await;
     let Member { disk, node, .. } = &cluster.members[0];
     let before = super::files(disk).len();
     disk.limit(Some(0));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(consume(node, cursor).await.unwrap(), [LARGE; 6]);
+
+    node.release_feed("outbox").await.unwrap();
     eventually("a smaller history", async || super::files(disk).len() < before).await;
-    assert_eq!(consume(node, cursor).await.unwrap_err().code(), "ECOMPACTED");
 }
 
 #[tokio::test(start_paused = true)]

@@ -97,11 +97,6 @@ impl LogSize {
         }
     }
 
-    /// Whether the size after `index` is free of the assumption that entries are equally large.
-    pub(super) fn is_measured(&self, index: Index) -> bool {
-        index <= self.inherited.after || index >= self.inherited.last
-    }
-
     /// The size of the entries after `index`.
     pub(super) fn after(&self, index: Index) -> u64 {
         self.written_after(index) + self.inherited.bytes_after(index)
@@ -162,9 +157,8 @@ mod tests {
         measure(&mut size, 0, 50_000_000);
         // The first measurement after the compaction still includes its entries.
         measure(&mut size, 10, 50_000_000);
-        assert!(!size.is_measured(Index(10)));
+        assert_eq!(size.after(Index(10)), 25_000_000);
         measure(&mut size, 10, 200_000);
-        assert!(size.is_measured(Index(10)));
         assert_eq!(size.after(Index(10)), 200_000);
     }
 }

@@ -45,7 +45,11 @@ mod tests {
         assert!(!has_copied(NodeId(2), Index(9), &cx), "its profile has not arrived");
         for (complete_at, expected) in [(8, false), (9, true)] {
             let mut profile = Profile::default();
-            profile.feed = Some(FeedProfile { first: Index(2), complete_at: Index(complete_at) });
+            profile.feed = Some(FeedProfile {
+                first: Index(2),
+                complete_at: Index(complete_at),
+                released: Index::ZERO,
+            });
             cx.peers.set_profile(link, profile);
             assert_eq!(has_copied(NodeId(2), Index(9), &cx), expected);
         }

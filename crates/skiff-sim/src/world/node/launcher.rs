@@ -83,7 +83,6 @@ impl Launcher<'_> {
             settings.marks.kept && (is_drawn || self.plan.has(Feature::SnapshotsOnDemand));
         settings.stall_timeout = self.plan.stall_timeout;
         settings.commit_interval = self.plan.commit_interval;
-        settings.feed_hold_bytes = u64::MAX;
         settings.sleep = self.plan.has(Feature::Sleep);
         settings.track_staleness = self.plan.has(Feature::Staleness);
         settings.lease_drift_ppm = drawn.lease_drift_ppm;

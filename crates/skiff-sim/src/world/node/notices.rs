@@ -1,7 +1,7 @@
 //! Turns the plan's restrictions into the notices that a real driver would send.
 
 use skiff_replica::{
-    Input, Notice, OtherHolds,
+    Input, Notice,
     storage::{DiskSpace, StoreReserve},
 };
 
@@ -45,7 +45,6 @@ impl Node {
                 process.written_while_measuring.get_or_insert(0);
             }
             Restriction::CrowdedHost => {
-                self.notify(cx, Notice::OtherHolds(OtherHolds { groups: 1_000, bytes: u64::MAX }));
                 self.notify(cx, Notice::HostedGroups(1_000));
                 // The other groups may also have drained the journal's reserve.
                 let is_draining = last.0.is_multiple_of(2);
@@ -87,8 +86,7 @@ impl Node {
             Restriction::SlowMeasurement => return self.finish_measurement(cx),
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::StoreReserve(StoreReserve::default()));
-                self.notify(cx, Notice::HostedGroups(1));
-                Notice::OtherHolds(OtherHolds::default())
+                Notice::HostedGroups(1)
             }
         };
         self.notify(cx, notice);

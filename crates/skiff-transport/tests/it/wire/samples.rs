@@ -414,8 +414,11 @@ fn any_results() -> impl Strategy<Value = Body> {
 fn any_profile() -> impl Strategy<Value = Body> {
     use skiff_transport::Fitness::{Fit, Impaired, Stopping, Unable, Unknown};
     let fitness = proptest::sample::select(vec![Stopping, Unable, Impaired, Unknown, Fit]);
-    let feed = (1..=u64::MAX, number())
-        .prop_map(|(first, at)| FeedProfile { first: Index(first), complete_at: Index(at) });
+    let feed = (1..=u64::MAX, number(), number()).prop_map(|(first, at, released)| FeedProfile {
+        first: Index(first),
+        complete_at: Index(at),
+        released: Index(released),
+    });
     let parts =
         (any::<(u64, u32, bool)>(), fitness, option::of(feed), option::of(position()), number());
     parts.prop_map(|(fields, fitness, feed, compare_after, digest_cost)| {
@@ -426,6 +429,7 @@ fn any_profile() -> impl Strategy<Value = Body> {
         it.compares_on_request = compare_after.is_none();
         it.requested_digest = Index(digest_cost / 2);
         it.store_blocked = feed.is_none();
+        it.reserve_spent = feed.is_some();
         it.imported_state = digest_cost.try_into().ok();
         ((it.lease_promise, it.priority, it.last_resort), it.fitness) = (fields, fitness);
         Body::Profile(it)

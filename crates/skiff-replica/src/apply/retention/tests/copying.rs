@@ -59,7 +59,11 @@ impl Node {
         assert!(matches!(retention.next_task(), Some(FeedTask::List { .. })));
         let link = connect(&mut cx, 2);
         let mut node = Self { retention, member, cx, link };
-        node.set_peer_feed(FeedProfile { first: Index(1), complete_at: BASE.next() });
+        node.set_peer_feed(FeedProfile {
+            first: Index(1),
+            complete_at: BASE.next(),
+            released: Index::ZERO,
+        });
         node
     }
 
@@ -144,7 +148,7 @@ fn a_member_without_a_profile_may_have_a_copy() {
     node.cx.peers.set_profile(node.link, Profile::default());
     node.update();
     assert!(!node.is_complete());
-    node.set_peer_feed(FeedProfile { first: BASE, complete_at: BASE });
+    node.set_peer_feed(FeedProfile { first: BASE, complete_at: BASE, released: Index::ZERO });
     node.update();
     assert!(node.is_complete());
 }
@@ -162,7 +166,11 @@ fn a_member_that_was_starting_may_have_the_range_by_now() {
 #[test]
 fn two_members_that_lack_a_range_do_not_wait_for_each_other() {
     let mut node = Node::copying(&[2]);
-    node.set_peer_feed(FeedProfile { first: BASE, complete_at: Index::ZERO });
+    node.set_peer_feed(FeedProfile {
+        first: BASE,
+        complete_at: Index::ZERO,
+        released: Index::ZERO,
+    });
     node.update();
     assert!(node.is_complete());
 }
@@ -203,7 +211,7 @@ fn a_silent_source_of_one_hold_does_not_keep_another_hold_from_its_copy() {
     let link = connect(&mut node.cx, 3);
     let mut profile = Profile::default();
     profile.fitness = Fitness::Fit;
-    profile.feed = Some(FeedProfile { first: Index(6), complete_at: BASE });
+    profile.feed = Some(FeedProfile { first: Index(6), complete_at: BASE, released: Index::ZERO });
     node.cx.peers.set_profile(link, profile);
     node.replay();
     node.finish(FeedResult::Listed(Some(Vec::new())));
