@@ -2,13 +2,16 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
+    io,
     process::Command,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
-use skiff_replica::{At, Emitter, LogTime, StateMachine};
+use skiff_replica::{
+    At, Checkpoint, Emitter, LogTime, MachineError, SnapshotWriter, Snapshots, StateMachine,
+};
 use skiff_sim::{Cause, Check, Finding, Rng};
 
 fn number(rng: &mut Rng) -> u64 {
@@ -248,8 +251,43 @@ impl StateMachine for Shallow {
 }
 
 #[test]
+fn a_small_state_may_share_data_with_its_clones() {
+    Check::new(Shallow::default, number).seeds(1).run().unwrap();
+}
+
+/// Its snapshot reads the counter only when it is written.
+#[derive(Default)]
+struct Lazy(Shallow);
+
+impl StateMachine for Lazy {
+    skiff_replica::forward!(StateMachine to 0: Shallow);
+
+    fn apply(&mut self, by: u64, at: At) {
+        self.0.apply(by, at);
+    }
+}
+
+impl Snapshots for Lazy {
+    const KEEPS_MARKS: bool = false;
+
+    fn snapshot(&self) -> Result<SnapshotWriter, MachineError> {
+        let shared = self.0.clone();
+        Ok(Box::new(move |to| shared.snapshot().map_err(io::Error::other)?(to)))
+    }
+
+    fn restore(
+        &mut self,
+        from: &mut dyn io::Read,
+        version: u32,
+        mark: Checkpoint,
+    ) -> Result<(), MachineError> {
+        self.0.restore(from, version, mark)
+    }
+}
+
+#[test]
 fn state_shared_by_a_shallow_clone_is_found() {
-    let found = Check::new(Shallow::default, number).seeds(1).run().unwrap_err();
+    let found = Check::new(Lazy::default, number).seeds(1).run().unwrap_err();
     assert!(found.to_string().contains("shallow clone"), "{found}");
 }
 

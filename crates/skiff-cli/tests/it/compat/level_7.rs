@@ -14,64 +14,81 @@ use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
 use skiff::{
-    At, Comparison, ComparisonSubject, Consistency, Node, OnLostData, Queries as _, Snapshots,
-    StateMachine, backup::Restore,
+    At, Comparison, ComparisonSubject, Consistency, Node, NodeError, OnLostData, Queries as _,
+    ReplicaError, Snapshots, StateMachine, backup::Restore,
 };
 
 use super::{
     ledger::{Ledger, Posting, posting},
-    releases_since, run,
+    run,
     scenario::{Kind, NAMES, Opaque, client},
     stored_level, unpack,
     write::output,
 };
 use crate::common::{TIMEOUT, eventually_async, free_address, output_text, path, skiff, such_that};
 
+/// The only release that writes this level. Later ones go straight to level 8.
+const RELEASE: &str = "2bbf032";
 const IN_BACKUP: u8 = 9;
 const COMMANDS: u8 = 20;
 
 #[tokio::test]
 async fn directories_keep_their_record_of_rejections() {
-    for release in releases_since("2bbf032") {
-        let root = unpack(release, "level-7");
-        let written = fs::read(root.path().join("difference.json")).unwrap();
-        let written: Comparison = serde_json::from_slice(&written).unwrap();
-        assert_eq!(stored_level(&root.path().join("a")), Some(7));
-        let addresses = NAMES.map(|_| free_address());
-        let mut nodes = Vec::new();
-        for (node, name) in NAMES.iter().enumerate() {
-            run(&["log", "verify", path(&root.path().join(name))]);
-            nodes.push(start::<Correct>(root.path(), node, &addresses).await);
-        }
-        for node in &nodes {
-            node.ready_within(TIMEOUT).await.unwrap();
-            let found = node.read(Consistency::Linearizable, |it| it.0.query(())).await.unwrap();
-            assert_eq!(found, accepted(COMMANDS));
-            assert_eq!(difference(node).await, written);
-        }
-        for node in nodes {
-            node.stop().await.unwrap();
-        }
+    let root = unpack(RELEASE, "level-7");
+    let written = fs::read(root.path().join("difference.json")).unwrap();
+    let written: Comparison = serde_json::from_slice(&written).unwrap();
+    assert_eq!(stored_level(&root.path().join("a")), Some(7));
+    let addresses = NAMES.map(|_| free_address());
+    let mut nodes = Vec::new();
+    for (node, name) in NAMES.iter().enumerate() {
+        run(&["log", "verify", path(&root.path().join(name))]);
+        nodes.push(start::<Correct>(root.path(), node, &addresses).await);
+    }
+    let outvoted = nodes.pop().unwrap();
+    for node in &nodes {
+        assert_eq!(difference(node).await, written);
+    }
+    let error = outvoted.stopped().await.unwrap_err();
+    assert!(matches!(error, NodeError::Fatal(ReplicaError::Differs { .. })), "{error}");
+    for node in nodes {
+        node.stop().await.unwrap();
+    }
+}
+
+/// This program recognises no rejections, so `c` keeps running too.
+#[tokio::test]
+async fn directories_keep_their_commands() {
+    let root = unpack(RELEASE, "level-7");
+    let addresses = NAMES.map(|_| free_address());
+    let mut nodes = Vec::new();
+    for node in 0..NAMES.len() {
+        nodes.push(start::<Uncompared>(root.path(), node, &addresses).await);
+    }
+    for node in &nodes {
+        node.ready_within(TIMEOUT).await.unwrap();
+        let found = node.read(Consistency::Linearizable, |it| it.0.query(())).await.unwrap();
+        assert_eq!(found, accepted(COMMANDS));
+    }
+    for node in nodes {
+        node.stop().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_backup_keeps_feature_level_7() {
-    for release in releases_since("2bbf032") {
-        let root = unpack(release, "level-7");
-        let dir = root.path().join("r");
-        let address = free_address();
-        let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
-        skiff::backup::restore::<Ledger>(&root.path().join("backup"), &dir, &restore).unwrap();
-        assert_eq!(stored_level(&dir), Some(7));
-        let node = Node::builder().state_machine(Ledger::default()).data_dir(dir).listen(address);
-        let node = node.command_timeout(TIMEOUT).start().await.unwrap();
-        node.ready_within(TIMEOUT).await.unwrap();
-        let found = node.read(Consistency::Linearizable, |ledger| ledger.query(())).await.unwrap();
-        assert_eq!(found, accepted(IN_BACKUP));
-        assert_eq!(node.command(posting(1)).await.unwrap(), found.len());
-        node.stop().await.unwrap();
-    }
+    let root = unpack(RELEASE, "level-7");
+    let dir = root.path().join("r");
+    let address = free_address();
+    let restore = Restore { name: "r".into(), address: address.clone(), cluster: None };
+    skiff::backup::restore::<Ledger>(&root.path().join("backup"), &dir, &restore).unwrap();
+    assert_eq!(stored_level(&dir), Some(7));
+    let node = Node::builder().state_machine(Ledger::default()).data_dir(dir).listen(address);
+    let node = node.command_timeout(TIMEOUT).start().await.unwrap();
+    node.ready_within(TIMEOUT).await.unwrap();
+    let found = node.read(Consistency::Linearizable, |ledger| ledger.query(())).await.unwrap();
+    assert_eq!(found, accepted(IN_BACKUP));
+    assert_eq!(node.command(posting(1)).await.unwrap(), found.len());
+    node.stop().await.unwrap();
 }
 
 #[tokio::test]
@@ -120,16 +137,20 @@ async fn write_fixture() {
 /// A ledger that ignores `Posting::Unit`. Its leader appends environment entries.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-struct Selective<const REPORTS_REJECTIONS: bool>(Ledger);
+struct Selective<const REPORTS_REJECTIONS: bool, const IS_COMPARED: bool = true>(Ledger);
 
 type Correct = Selective<true>;
 type Faulty = Selective<false>;
+type Uncompared = Selective<true, false>;
 
-impl<const REPORTS_REJECTIONS: bool> StateMachine for Selective<REPORTS_REJECTIONS> {
+impl<const REPORTS_REJECTIONS: bool, const IS_COMPARED: bool> StateMachine
+    for Selective<REPORTS_REJECTIONS, IS_COMPARED>
+{
     type Command = Posting;
     type Response = Result<(), ()>;
     const READS_ENVIRONMENT: bool = true;
-    const IS_REJECTION: Option<fn(&Self::Response) -> bool> = Some(Result::is_err);
+    const IS_REJECTION: Option<fn(&Self::Response) -> bool> =
+        if IS_COMPARED { Some(Result::is_err) } else { None };
 
     fn apply(&mut self, posting: Posting, at: At) -> Self::Response {
         if posting != Posting::Unit {
@@ -146,12 +167,13 @@ fn accepted(count: u8) -> Vec<Posting> {
     (0..count).map(posting).filter(|posting| *posting != Posting::Unit).collect()
 }
 
-/// Starts the member `NAMES[node]`, which keeps running if it has diverged.
+/// Starts the member `NAMES[node]`. In the release that writes the fixture, a member without automatic
+/// comparisons keeps running if it has diverged.
 async fn start<M: Snapshots + Default>(root: &Path, node: usize, addresses: &[String]) -> Node<M> {
     let name = NAMES[node];
     let builder = Node::builder().state_machine(M::default()).id(name).data_dir(root.join(name));
     let builder = builder.listen(&addresses[node]).peers(addresses).command_timeout(TIMEOUT);
-    builder.on_lost_data(OnLostData::Refuse).start().await.unwrap()
+    builder.on_lost_data(OnLostData::Refuse).compare_after(None).start().await.unwrap()
 }
 
 /// Waits until the node has found that `a` and `b` outvote the rejections of `c`.

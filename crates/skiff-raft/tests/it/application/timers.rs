@@ -25,7 +25,9 @@ async fn rung(node: &Node<Clockwork>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_timer_fires_once_on_time_and_then_the_log_is_quiet() {
-    let cluster = Cluster::start(|_, builder| builder.forward_commands(false)).await;
+    // A comparison would add an entry of its own.
+    let cluster =
+        Cluster::start(|_, builder| builder.forward_commands(false).compare_after(None)).await;
     let [leader, ..] = cluster.by_role().await;
     let set_at = Instant::now();
     leader.command(Op::Alarm(60_000)).await.unwrap();
@@ -200,7 +202,7 @@ async fn a_member_with_long_timeouts_adds_no_outage_to_the_log_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_distant_timer_costs_three_entries_a_minute() {
-    let cluster = Cluster::start(|_, builder| builder).await;
+    let cluster = Cluster::start(|_, builder| builder.compare_after(None)).await;
     let [leader, ..] = cluster.by_role().await;
     sleep(ms(10_000)).await;
     let (index, _) = leader.command(Op::Alarm(MONTH)).await.unwrap();
