@@ -38,6 +38,7 @@ use crate::{
     failure::{Failure, Fallible},
     machine::Sqlite,
     migration::{self, Migration, record},
+    sandbox::like,
     space::wait_for_space,
     writer::Writer,
 };
@@ -183,8 +184,12 @@ impl<A: Application> Run<'_, '_, A> {
     fn apply_secret(&mut self, secret: Secret, at: At) -> Fallible {
         self.commit_before(at.index)?;
         // This needs no batch record either.
-        self.writer
-            .waiting_for_space(|writer| writer.transaction(|db| catalog::set_secret(db, secret)))?;
+        self.writer.waiting_for_space(|writer| {
+            writer.transaction(|db| {
+                like::rebuild_indexes(db)?;
+                catalog::set_secret(db, secret)
+            })
+        })?;
         self.writer.reset()
     }
 

@@ -307,8 +307,10 @@ fn secret(db: &Connection) -> Result<Option<Secret>> {
     if !has_table(db, "skiff_secret")? {
         return Ok(None);
     }
-    db.query_row("SELECT secret FROM main.skiff_secret", [], |row| row.get(0).map(Secret))
-        .optional()
+    // A view reads the secret as NULL.
+    let stored = db.query_row("SELECT secret FROM main.skiff_secret", [], |row| row.get(0));
+    let bytes: Option<[u8; 16]> = stored.optional()?.flatten();
+    Ok(bytes.map(Secret))
 }
 
 /// Applies the first secret entry. A database from another cluster has that cluster's until then.

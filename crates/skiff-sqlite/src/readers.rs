@@ -163,11 +163,24 @@ impl Pool {
             if changes_process(&context) {
                 return Authorization::Deny;
             }
+            if reads_secret(&context) {
+                return Authorization::Ignore;
+            }
             flag.fetch_or(taints(&context), Relaxed);
             Authorization::Allow
         }))?;
         Ok(Reader { db, is_tainted })
     }
+}
+
+/// Whether an action reads a column with the cluster's secret. Such a column reads as NULL, so that a
+/// query which dumps every table still works.
+fn reads_secret(context: &AuthContext<'_>) -> bool {
+    matches!(
+        context.action,
+        AuthAction::Read { table_name: "skiff_secret", column_name: "secret" }
+            | AuthAction::Read { table_name: "skiff_state", column_name: "checkpoint" }
+    )
 }
 
 /// Whether an action would also affect the write connection, and the other databases of the process.

@@ -26,7 +26,7 @@
 //! command less than half of its limit, and if that is exceeded runs it again with the whole limit,
 //! on a connection that was reset.
 
-mod like;
+pub(crate) mod like;
 mod policy;
 mod script;
 
@@ -320,7 +320,7 @@ impl Sandbox {
         let state = Arc::clone(&self.0);
         db.create_scalar_function("random", 0, flags, move |_| {
             // As in SQLite, the result is never the one number for which `abs` fails.
-            Ok(lock(&state).draw().cast_signed().max(-i64::MAX))
+            Ok(lock(&state).draw()?.cast_signed().max(-i64::MAX))
         })?;
 
         let state = Arc::clone(&self.0);
@@ -329,7 +329,7 @@ impl Sandbox {
             let mut state = lock(&state);
             let mut blob = Vec::with_capacity(length + size_of::<u64>());
             while blob.len() < length {
-                blob.extend(state.draw().to_le_bytes());
+                blob.extend(state.draw()?.to_le_bytes());
             }
             blob.truncate(length);
             Ok(blob)
@@ -481,19 +481,22 @@ impl State {
     }
 
     /// The next number of the call's sequence. Stored rows depend on it, so it must never change.
-    fn draw(&mut self) -> u64 {
-        // `upgrade` runs at another index on each node, so it has no sequence.
-        let call = self.call.as_mut().filter(|call| call.conditions.role != Role::Upgrade);
-        let Some(call) = call else { return 0 };
+    fn draw(&mut self) -> Result<u64> {
+        let Some(call) = &mut self.call else { return Ok(0) };
+        if call.conditions.role == Role::Upgrade {
+            let message = "`upgrade` runs at another index on each node, so it has no random \
+                           values: use a step of `MIGRATIONS`";
+            return Err(Error::UserFunctionError(message.into()));
+        }
         call.draws += 1;
         let Conditions { at, secret, .. } = &call.conditions;
         let Some(secret) = secret else {
-            return xxh3_64_with_seed(&call.draws.to_le_bytes(), at.random);
+            return Ok(xxh3_64_with_seed(&call.draws.to_le_bytes(), at.random));
         };
         // Each number needs the secret, so none follows from another or from `at.random`. The index
         // keeps two commands with an equal `at.random` apart.
         let message = [at.index.0, at.random, call.draws].map(u64::to_le_bytes);
-        SipHasher24::new_with_key(&secret.0).hash(message.as_flattened())
+        Ok(SipHasher24::new_with_key(&secret.0).hash(message.as_flattened()))
     }
 }
 

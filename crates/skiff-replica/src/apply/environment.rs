@@ -16,7 +16,7 @@ use crate::{
     context::Context,
     level::{ENVIRONMENT, REJECTIONS},
     local::MILLISECOND,
-    requests::validation::raise_feature_level,
+    requests::{fields::awaits_own_version, validation::raise_feature_level},
     sessions::Environment,
 };
 
@@ -62,6 +62,10 @@ impl EnvironmentWriter {
         // The entry may use the reserve, like the commands that free space, which may need the date
         // too. It fits whenever the smallest of those does, so that none overtakes it.
         if cx.space().is_full() && !cx.space().fits_in_reserve(0) {
+            return;
+        }
+        // The entry may start a migration, which must not precede the secret. Commands wait too.
+        if awaits_own_version(&mut member.raft, cx) {
             return;
         }
         // A member that is absent since an upgrade keeps the level down, and with it the form.

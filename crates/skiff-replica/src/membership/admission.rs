@@ -231,6 +231,9 @@ fn admit(new: &Newcomer, member: &mut Member, cx: &mut Context) -> Result<(), St
     }
     let node =
         Node { name: new.name.clone(), address: new.address.clone(), level: new.feature_level };
+    // Without its version, the members would seem to differ, and commands would not be strict.
+    let version = cx.peers.machine_version(id, &node, &cx.local);
+    let node = node.with_machine_version(version);
     let is_learner = new.joins == Joins::AsLearner;
     let timeout = cx.local.timeouts.replacement;
     let change = match predecessor(members, new) {

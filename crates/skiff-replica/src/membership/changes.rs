@@ -318,6 +318,9 @@ fn node_at(
     let Some((link, peer)) = peer_at(address, links) else { return Ok(known) };
     let name = peer.hello.name.clone();
     let level = peer.hello.feature_level;
+    let node_at = |address| {
+        Node { name: name.clone(), address, level }.with_machine_version(peer.hello.machine_version)
+    };
     match newcomer(link, links) {
         // A node that was started as a learner must not be added as a voter or as a replacement.
         // Once it is a member it can be promoted, even while it is still receiving its initial
@@ -333,12 +336,12 @@ fn node_at(
             ))
         }
         // The membership gets the address that the newcomer advertises, if it has one.
-        Some(Newcomer { address, .. }) => Ok(Some((peer.node, Node { name, address, level }))),
+        Some(Newcomer { address, .. }) => Ok(Some((peer.node, node_at(address)))),
         // From here on, the peer belongs or belonged to a cluster.
         None if known.is_some() => Ok(known),
         // A member answers at an address other than the one in the membership.
         None if members.contains(peer.node) && Some(peer.node) != old => {
-            Ok(Some((peer.node, Node { name, address: address.to_owned(), level })))
+            Ok(Some((peer.node, node_at(address.to_owned()))))
         }
         None if peer.hello.standing == Standing::Removed => Err((
             ChangeRejection::NotFresh,

@@ -14,6 +14,7 @@ use skiff_core::{Node, NodeId, Raft};
 use crate::{
     context::Context,
     error::{Outcome, Refused},
+    level::SECRET,
     local::Local,
     machine::strict_version,
     membership::record_member_updates,
@@ -62,13 +63,18 @@ pub(crate) fn awaits_own_version(raft: &mut Raft, cx: &Context) -> bool {
     is_leader_misrecorded(raft, &cx.local)
 }
 
-/// Whether this node leads, and its commands would be strict for another version than its own.
+/// Whether this node leads, and the membership would give its commands the wrong rules: they would
+/// be strict for another version than its own, or would needlessly precede the cluster's secret.
 pub(crate) fn is_leader_misrecorded(raft: &Raft, local: &Local) -> bool {
-    let own = local.settings.machine.version;
-    local.settings.skips_fields
-        && raft.is_leader()
-        && strict_version(raft.membership()).is_some_and(|version| version != own)
-        && can_record(local)
+    let settings = &local.settings;
+    let members = raft.membership();
+    let has_other_version = settings.skips_fields
+        && strict_version(members).is_some_and(|version| version != settings.machine.version);
+    // For example, the node was restored from the backup of an earlier release. With other members,
+    // the raise could wait for one of them without a bound.
+    let lacks_secret =
+        members.level < SECRET && members.nodes.len() == 1 && settings.feature_level >= SECRET;
+    (has_other_version || lacks_secret) && raft.is_leader() && can_record(local)
 }
 
 const fn can_record(local: &Local) -> bool {

@@ -178,7 +178,7 @@ fn a_step_may_change_like_for_its_own_statements() {
 }
 
 #[test]
-fn an_index_that_an_earlier_step_has_spoiled_stops_no_node() {
+fn an_index_that_an_earlier_step_has_corrupted_stops_no_node() {
     let mut log = Log::of(&[LIKE_INDEX]);
     let mut replica = migrated(&mut log, CASE_SENSITIVE);
     assert_eq!(failure(&replica), None);
@@ -191,7 +191,35 @@ fn an_index_that_an_earlier_step_has_spoiled_stops_no_node() {
 }
 
 #[test]
-fn a_schema_or_an_upgrade_that_would_spoil_an_index_is_refused() {
+fn the_secret_entry_rebuilds_an_index_that_has_an_entry_without_a_row() {
+    let mut log = Log::of(&[LIKE_INDEX, "INSERT INTO t VALUES (1, 'ABC')"]);
+    let mut replica =
+        migrated(&mut log, "PRAGMA case_sensitive_like = ON; DELETE FROM t WHERE id = 1");
+    assert_eq!(failure(&replica), None);
+    log.secret(1);
+    log.push("SELECT count(*) FROM t INDEXED BY i WHERE v LIKE 'a%'");
+    assert_eq!(replica.apply(&log, usize::MAX), [Ok(vec!["0".to_owned()])]);
+}
+
+#[test]
+fn a_view_cannot_read_the_secret() {
+    let (_, replica) = agreed(&log_with_secret(&[]));
+    let view = replica.machine().view().unwrap();
+    for select in ["SELECT secret FROM skiff_secret", "SELECT checkpoint FROM skiff_state"] {
+        let bytes: Option<Vec<u8>> = view.query_row(select, [], |row| row.get(0)).unwrap();
+        assert_eq!(bytes, None);
+    }
+}
+
+#[test]
+fn an_upgrade_gets_no_constant_in_place_of_a_random_value() {
+    TEXT.set("UPDATE t SET v = randomblob(16)");
+    let reason = refusal::<UPGRADE>(&deployed(&Log::of(&["INSERT INTO t VALUES (1, 'a')"])));
+    assert!(reason.contains("no random values"), "{reason}");
+}
+
+#[test]
+fn a_schema_or_an_upgrade_that_would_corrupt_an_index_is_refused() {
     assert!(refusal::<LIKE_SCHEMA>(&tempdir().unwrap()).contains("case_sensitive_like"));
     assert!(refusal::<EDITED_SCHEMA>(&tempdir().unwrap()).contains("writable_schema"));
     TEXT.set(CASE_SENSITIVE);

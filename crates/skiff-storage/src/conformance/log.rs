@@ -3,7 +3,9 @@
 use std::sync::mpsc;
 
 use bytes::Bytes;
-use skiff_core::{Entry, HardState, Index, LogTime, NodeId, Payload, Position, Term, Write};
+use skiff_core::{
+    Entry, HardState, Index, LogTime, NodeId, Payload, Position, Secret, Term, Write,
+};
 
 use super::steps::{
     append, begin_after, command, commands, entry, members, must, must_fail, open, put, read,
@@ -25,10 +27,11 @@ pub fn entries_come_back_as_they_were_written(provider: &dyn Persistence) {
         entry(2, 5, Payload::Command(Bytes::from(large))),
         entry(7, 6, Payload::Unknown { kind: 4_711, body: Bytes::from_static(b"future") }),
         Entry { time: LogTime(u64::MAX), ..entry(7, 7, Payload::Noop) },
+        entry(7, 8, Payload::Secret(Secret([7; 16]))),
     ];
     let (mut store, _) = open(provider);
     put(&mut store, append(entries.clone()));
-    assert_eq!(read(&store, 1, 8), entries);
+    assert_eq!(read(&store, 1, 9), entries);
     for at in &entries {
         assert_eq!(read(&store, at.index.0, at.index.0 + 1), std::slice::from_ref(at));
     }

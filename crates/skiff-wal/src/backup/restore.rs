@@ -168,6 +168,9 @@ fn roll_back<D: Disk>(disk: &D, node: NodeId, keeps_lock_file: bool) -> Option<(
     disk.sync_dir().ok()
 }
 
+/// From the next feature level on, a snapshot with a field that the program would drop is refused.
+const LAST_LENIENT_LEVEL: u32 = 7;
+
 /// Creates the directory of a sole member with this snapshot. `None` if another process created a
 /// directory there first. `latest` is the last membership in the entries that will follow.
 pub(super) fn create_member<D: Disk>(
@@ -178,7 +181,9 @@ pub(super) fn create_member<D: Disk>(
 ) -> Result<Option<Opened<D>>, StoreError> {
     let mut info = backup.info().clone();
     if let Some(latest) = latest {
-        let level = info.meta.membership.level.max(latest.level);
+        // The snapshot must not seem to have been written under the strict rules. The leader raises
+        // the level again.
+        let level = info.meta.membership.level.max(latest.level.min(LAST_LENIENT_LEVEL));
         info.meta.membership = Membership { level, ..latest };
     }
     create_from(disk, &info, &mut |offset| backup.read_at(offset, CHUNK), restore)

@@ -1,7 +1,10 @@
 //! `skiff log export`: prints every readable entry once.
 
 use serde_json::json;
-use skiff::{Index, core::Entry};
+use skiff::{
+    Index,
+    core::{Entry, Payload},
+};
 use skiff_wal::inspect::Part;
 
 use super::{describe, diagnosis::Diagnosis};
@@ -88,10 +91,13 @@ fn print(entry: &Entry, is_certain: bool, json: bool) {
     let kind = entry.payload.kind();
     let content = describe::content(&entry.payload);
     if json {
+        // Operators save and share this output, and the secret never changes.
+        let is_secret = matches!(entry.payload, Payload::Secret(_));
+        let payload = if is_secret { String::new() } else { format!("{:x}", entry.payload.body()) };
         return output::line(json!({
             "index": position.index.0, "term": position.term.0, "time": time.0, "kind": kind,
             "certain": is_certain, "holds": content,
-            "payload": format!("{:x}", entry.payload.body()),
+            "payload": payload,
         }));
     }
     let marker = if is_certain { "" } else { "  (uncertain)" };

@@ -13,6 +13,7 @@
 use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use skiff::{
     At, Comparison, ComparisonSubject, Consistency, Node, NodeError, OnLostData, Queries as _,
     ReplicaError, Snapshots, StateMachine, backup::Restore,
@@ -88,7 +89,13 @@ async fn a_backup_keeps_feature_level_7() {
     let found = node.read(Consistency::Linearizable, |ledger| ledger.query(())).await.unwrap();
     assert_eq!(found, accepted(IN_BACKUP));
     assert_eq!(node.command(posting(1)).await.unwrap(), found.len());
+    // The command has waited for the secret.
+    assert_eq!(node.status().await.feature_level_in_use, Some(8));
     node.stop().await.unwrap();
+    let export = output_text(&skiff(&["log", "export", path(&root.path().join("r")), "--json"]));
+    let entries = export.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let secrets: Vec<_> = entries.filter(|entry| entry["kind"] == 5).collect();
+    assert_eq!(secrets.iter().map(|entry| &entry["payload"]).collect::<Vec<_>>(), [""]);
 }
 
 #[tokio::test]
