@@ -3,6 +3,8 @@
 //! A batch starts on a page boundary with a separately checksummed header, so recovery can find and
 //! trust it even if the preceding data is corrupt. Its records take effect atomically.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut};
 use crc32c::{crc32c, crc32c_append};
 use skiff_core::{HardState, Index, NodeId, Position, Term};
@@ -23,6 +25,22 @@ const FLAGS: usize = 28;
 const ADDRESS: usize = 32;
 const HAS_VOTE: u32 = 1;
 const PAGE_ALIGNED: u32 = 2;
+/// The start of a trailer. As a record's length, these bytes exceed that of any record.
+pub(crate) const TRAILER_MAGIC: &[u8; 4] = b"LAST";
+const TRAILER: usize = 8;
+
+/// Returns the bytes of the trailer of a page-aligned batch whose records end at `end`.
+///
+/// A *trailer* shows recovery that the end of a batch was written. It lies within one sector of the
+/// padding, which earlier releases ignore. They find the next batch by the length of the records,
+/// so a batch whose last page is full has no trailer. A batch in its header's sector needs none.
+pub(crate) fn trailer_range(end: usize) -> Option<Range<usize>> {
+    const SECTOR: usize = 512;
+    let sector_end = end.next_multiple_of(SECTOR);
+    let start = if end + TRAILER <= sector_end { end } else { sector_end };
+    let fits = start < end.next_multiple_of(ZERO_PAGE.len());
+    (end > SECTOR && fits).then_some(start..start + TRAILER)
+}
 
 /// The alignment of the batch whose valid header is at the start of `bytes`.
 pub(crate) fn alignment(bytes: &[u8]) -> Alignment {
@@ -32,7 +50,8 @@ pub(crate) fn alignment(bytes: &[u8]) -> Alignment {
     }
 }
 
-/// Whether `bytes` begin with a header that was written for `place` in `log`, and has changed since.
+/// Whether `bytes` begin with a header that was written for `place` in `log`, and has changed
+/// since.
 pub(crate) fn is_corrupt_header(bytes: &[u8], log: LogId, place: Place) -> bool {
     let Some(found) = bytes.first_chunk::<HEADER>() else { return false };
     if BatchHeader::decode(found, log, place).is_ok() {
@@ -52,7 +71,8 @@ pub(crate) fn is_corrupt_header(bytes: &[u8], log: LogId, place: Place) -> bool 
         restored[bit / 8] ^= 1 << (bit % 8);
         BatchHeader::decode(&restored, log, place).is_ok_and(|header| header.length == 0)
     };
-    // If only zeros follow, a short write has ended within the header, or the batch has no records.
+    // If only zeros follow, a short write has ended within the header, or the batch has no
+    // records.
     bytes[HEADER..].iter().any(|byte| *byte != 0) || (0..8 * HEADER).any(is_flipped)
 }
 
@@ -110,6 +130,15 @@ impl BatchHeader {
     pub(crate) fn seed(&self) -> u32 {
         let seed = crc32c_append(self.chain_in, &self.number.to_le_bytes());
         crc32c_append(seed, &self.boot.to_le_bytes())
+    }
+
+    /// Returns this batch's trailer. The chain's value sets it apart from that of any other write.
+    pub(crate) fn trailer(&self) -> [u8; TRAILER] {
+        let mut bytes = [0; TRAILER];
+        let mut out = &mut bytes[..];
+        out.put_slice(TRAILER_MAGIC);
+        out.put_u32_le(self.chain_out);
+        bytes
     }
 
     /// Encodes the header with its checksum. The order of the fields is part of the disk format.
@@ -292,7 +321,13 @@ impl BatchBuilder {
         header.chain_out = record::seal(&mut self.bytes[HEADER..], seed, header.seed());
         self.bytes[..HEADER].copy_from_slice(&header.encode(self.alignment));
         let span = usize::try_from(self.span()).unwrap_or(usize::MAX);
-        self.bytes.extend_from_slice(&ZERO_PAGE[..span - self.bytes.len()]);
+        let end = self.bytes.len();
+        self.bytes.extend_from_slice(&ZERO_PAGE[..span - end]);
+        if self.alignment == Alignment::Page
+            && let Some(range) = trailer_range(end)
+        {
+            self.bytes[range].copy_from_slice(&header.trailer());
+        }
         (&self.bytes, header)
     }
 }

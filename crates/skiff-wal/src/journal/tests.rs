@@ -268,6 +268,54 @@ fn a_torn_flush_never_counts_as_corrupt() {
     }
 }
 
+/// The old content of an unwritten sector then often differs from the new in a single bit.
+#[test]
+fn a_flush_that_is_torn_over_nearly_equal_commands_is_dropped() {
+    for at in [1_500, 2_999] {
+        let disk = SimDisk::new();
+        let mut harness = Harness::with_segments(64 << 10, &disk, 1, &Model::new()).unwrap();
+        let create = harness.change(1);
+        harness.commit(vec![(1, create)]).unwrap();
+        let mut recycled = 0;
+        for index in 1..120 {
+            let mut value = vec![b'x'; 3_000];
+            value[at] = harness.rng.u8(b'0'..b'4');
+            let payload = Payload::Command(value.into());
+            let entry = Entry { term: Term(1), index: Index(index), time: LogTime(9), payload };
+            let write = Write {
+                hard_state: HardState { term: Term(1), vote: None },
+                compact_to: (index > 1).then(|| Position::new(1, index - 1)),
+                entries: vec![entry],
+                ..Write::default()
+            };
+            let before = disk.fork();
+            let start = usize::try_from(harness.writer.log.offset).unwrap();
+            let number = harness.writer.log.current.number;
+            let name = crate::format::segment::name(number);
+            harness.commit(vec![(1, Change::Write(write))]).unwrap();
+            let has_rolled = harness.writer.log.current.number != number;
+            let old = before.content(&name).unwrap();
+            let new = disk.content(&name).unwrap();
+            harness.reclaimer.step(&mut harness.writer, 2000).unwrap();
+            if has_rolled || !old[start..].starts_with(b"SKIFFBAT") {
+                continue;
+            }
+            recycled += 1;
+            for lost in (start..start + PAGE).step_by(SECTOR) {
+                for end in [lost + SECTOR, start + PAGE] {
+                    let mut torn = new.clone();
+                    torn[lost..end].copy_from_slice(&old[lost..end]);
+                    let disk = before.fork();
+                    disk.put(&name, torn);
+                    let error = Harness::with_segments(64 << 10, &disk, 1, &Model::new()).err();
+                    assert!(error.is_none(), "entry {index}, bytes {lost} to {end}: {error:?}");
+                }
+            }
+        }
+        assert!(recycled > 20, "only {recycled} flushes have overwritten an old batch");
+    }
+}
+
 /// Opens the journal once for each of many flipped bits in the batch that `write` adds.
 fn open_with_flips(write: fn(&mut Harness), check: fn(Result<Harness, StoreError>, &Model)) {
     for flushes in [3, 60] {

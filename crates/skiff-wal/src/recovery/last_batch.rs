@@ -5,16 +5,21 @@
 //! each sector either written or as it was, and may fill whole pages with one byte. A defect in
 //! sectors that were written is thus corruption. A sector was written in each of these cases:
 //!
-//! - It holds the header, or a valid link of the checksum chain. Both belong to this write alone.
+//! - It holds the header, a valid link of the checksum chain, or the batch's
+//!   [trailer](batch::trailer_range). All three belong to this write alone.
 //! - The segment held only zeros there, the sector has other bytes, and its page is not uniform.
-//! - Flipping one of its bits makes the whole batch valid. Only this case is not a proof: the old
-//!   content may have differed in just that bit. Such a write is then reported as corrupt, which
-//!   loses no acknowledged data.
 //!
-//! A write that fails can also end at any byte, so a defect is no proof if only zeros follow it.
+//! A write that fails can also end at any byte. Without the trailer, a defect is therefore no proof
+//! if only zeros follow it.
 //!
 //! For example, a batch with one entry of 100 bytes fits in its header's sector. If the header is
-//! valid and the entry is not, no power cut explains that, and the entry may have been acknowledged.
+//! valid and the entry is not, no power cut explains that, and the entry may have been
+//! acknowledged.
+//!
+//! The inner sectors of a long entry in a recycled segment have no such evidence. There, a batch is
+//! corrupt if its end was written, and flipping one bit makes it valid. That is no proof: nearly
+//! equal commands overwrite each other, so an unwritten sector can differ in just one bit. The flip
+//! thus counts only if the rest of the segment shows no such commands. No bit is ever corrected.
 //!
 //! A corrupt batch is still dropped if its loss is harmless: a marker, a link to the next segment,
 //! or an entry that the log's owner declares expendable.
@@ -26,7 +31,7 @@ use crate::{
     disk::Disk,
     format::{
         batch::{self, BatchHeader, HEADER},
-        location::{Alignment, LogId},
+        location::{Alignment, LogId, Place},
         record::{self, ENTRY_HEAD, HEAD, Record},
     },
     read::read_buffer::ReadBuffer,
@@ -38,6 +43,9 @@ const PAGE: usize = 4_096;
 /// The largest record that is searched for a flipped bit. The checksum of a torn record of n bits
 /// points to one by chance in n of 2^32 cases, which is 1 in 4,096 at this size.
 const SEARCHED_MAX: usize = 128 << 10;
+/// Two sectors are nearly equal if at most this many bytes differ. Commands that vary in more bytes
+/// hardly ever differ in only one bit.
+const VARYING_MAX: usize = 8;
 
 /// Whether the loss of a batch is harmless if its only entry has this unverified payload.
 pub(crate) type IsExpendable = fn(&[u8]) -> bool;
@@ -110,7 +118,9 @@ impl<D: Disk> LastBatch<'_, D> {
         let bytes = self.read(length.saturating_add(HEADER + HEAD))?;
         let records = bytes.get(HEADER..).and_then(|rest| rest.split_at_checked(length));
         let Some((first, after)) = records else { return Ok(true) };
-        Ok(!(is_zero(after) && self.is_harmless(first)))
+        let trailer = batch::trailer_range(HEADER + length).and_then(|at| bytes.get(at.start..));
+        let has_trailer = trailer.is_some_and(|bytes| bytes.starts_with(batch::TRAILER_MAGIC));
+        Ok(!((has_trailer || is_zero(after)) && self.is_harmless(first)))
     }
 
     fn has_lost_records(&self, header: &BatchHeader) -> io::Result<bool> {
@@ -125,18 +135,61 @@ impl<D: Disk> LastBatch<'_, D> {
         };
         let chain = Chain::follow(header, &bytes[..end], HEADER + defect.at as usize);
         let was_zero = alignment == Alignment::Page && self.was_zero(header);
+        let trailer = batch::trailer_range(end);
+        let found_trailer = trailer
+            .clone()
+            .filter(|at| bytes.get(at.clone()).is_some_and(|found| found == header.trailer()));
         let is_written = |sector: usize| {
-            chain.sectors.contains(&sector) || (was_zero && holds_data(&bytes, sector))
+            chain.sectors.contains(&sector)
+                || found_trailer.as_ref().is_some_and(|at| at.start / SECTOR == sector)
+                || (was_zero && holds_data(&bytes, sector))
         };
-        let mut sectors = chain.suspect.start / SECTOR..chain.suspect.end.div_ceil(SECTOR);
-        // A short write can end within a sector, so the old bytes must not reach back to the defect.
+        let has_trailer = found_trailer.is_some();
+        let has_zero_padding = is_zero(&bytes[end..]);
+
+        // A short write can end within a sector, so old bytes must not reach back to the defect.
         let has_zero_tail = is_zero(&bytes[chain.suspect.end - 1..]);
-        let has_stale_tail = !was_zero && !is_zero(&bytes[end..]);
-        let is_complete = sectors.all(is_written) && !has_zero_tail && !has_stale_tail;
-        // The search comes in any case, because the flipped bit may be in the record's type.
-        let is_restored = restore_flipped_bit(header, &mut bytes, &chain);
+        let has_stale_tail = !was_zero && !has_zero_padding;
+        let may_be_short = !has_trailer && (has_zero_tail || has_stale_tail);
+        let mut sectors = chain.suspect.start / SECTOR..chain.suspect.end.div_ceil(SECTOR);
+        let is_complete = sectors.all(is_written) && !may_be_short;
+
+        // Most torn batches lack their end. They are not searched, because a checksum can point to
+        // a bit by chance. A batch of an earlier release has no trailer, but may have other
+        // evidence. A batch without space for a trailer is searched, or no flip would show.
+        let may_have_end = trailer.is_none() || is_written((end - 1) / SECTOR);
+        let is_searched = has_trailer || (may_have_end && has_zero_padding);
+        // A complete batch is searched too, because the flipped bit may be in the record's type.
+        let flip = if is_searched { find_flip(header, &bytes, &chain) } else { None };
+        let is_flipped = match flip {
+            Some(flip) => is_written(flip.at / SECTOR) || !self.has_near_copy(&bytes, flip)?,
+            None => false,
+        };
+        if let Some(flip) = flip {
+            bytes[flip.at] ^= flip.mask;
+        }
         let is_harmless = header.records == 1 && self.is_harmless(&bytes[HEADER..end]);
-        Ok((is_complete || is_restored) && !is_harmless)
+        Ok((is_complete || is_flipped) && !is_harmless)
+    }
+
+    /// Whether another batch in the segment, valid or stale, has a sector that nearly equals the
+    /// sector of `flip`, and has the same value in that bit. The bit then varies between commands,
+    /// so the sector may be an unwritten one.
+    fn has_near_copy(&self, batch: &[u8], flip: Flip) -> io::Result<bool> {
+        let at = flip.at % SECTOR;
+        let found = &batch[flip.at - at..];
+        let own = self.end.place.offset..self.end.place.offset + batch.len() as u64;
+        let mut buffer = ReadBuffer::new(self.disk.clone());
+        for offset in (0..self.segment.size).step_by(SECTOR).filter(|it| !own.contains(it)) {
+            let other =
+                buffer.get(Place { offset, ..self.end.place }, self.segment.size, SECTOR)?;
+            let has_bit = other.get(at).is_some_and(|byte| (byte ^ found[at]) & flip.mask == 0);
+            let mut differences = other.iter().zip(found).filter(|(other, found)| other != found);
+            if has_bit && differences.nth(VARYING_MAX).is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the batch was written over nothing but zeros.
@@ -200,34 +253,40 @@ impl Chain {
     }
 }
 
-/// Flips the one bit that makes the batch valid. Returns `false`, with `batch` unchanged, if there
-/// is no such bit or its sector may be unwritten.
-fn restore_flipped_bit(header: &BatchHeader, batch: &mut [u8], chain: &Chain) -> bool {
-    let end = HEADER + header.length as usize;
+/// One bit of a batch.
+#[derive(Clone, Copy)]
+struct Flip {
+    /// The offset of its byte from the batch's start.
+    at: usize,
+    mask: u8,
+}
+
+/// Returns the one bit whose flip makes the batch valid, unless its sector holds no data.
+fn find_flip(header: &BatchHeader, batch: &[u8], chain: &Chain) -> Option<Flip> {
     let suspect = chain.suspect.clone();
-    // Padding with data is a sign of a stale sector.
-    if suspect.len() > SEARCHED_MAX || !is_zero(&batch[end..]) {
-        return false;
+    if suspect.len() > SEARCHED_MAX {
+        return None;
     }
     let mut candidates = 0..8 * suspect.len();
     if chain.is_in_payload {
         let seed = record::entry_seed(header.log, header.place.segment);
-        let Some(bit) = record::flipped_bit(&batch[suspect.clone()], seed) else { return false };
+        let bit = record::flipped_bit(&batch[suspect.clone()], seed)?;
         candidates = bit..bit + 1;
     }
+    let mut trial = batch[..HEADER + header.length as usize].to_vec();
     for bit in candidates {
-        let at = suspect.start + bit / 8;
+        let flip = Flip { at: suspect.start + bit / 8, mask: 1 << (bit % 8) };
         // A sector of zeros with one bit set looks the same after a flip as before its write.
-        if !holds_data(batch, at / SECTOR) {
+        if !holds_data(batch, flip.at / SECTOR) {
             continue;
         }
-        batch[at] ^= 1 << (bit % 8);
-        if header.records(&batch[HEADER..end]).is_ok() {
-            return true;
+        trial[flip.at] ^= flip.mask;
+        if header.records(&trial[HEADER..]).is_ok() {
+            return Some(flip);
         }
-        batch[at] ^= 1 << (bit % 8);
+        trial[flip.at] ^= flip.mask;
     }
-    false
+    None
 }
 
 /// Whether this sector of the batch is neither zero nor part of a page that may be destroyed.

@@ -6,7 +6,7 @@ use skiff_core::{Entry, Payload, Position, Write};
 use skiff_storage::StoreError;
 use skiff_wal::{
     Opened,
-    disk::sim::{CrashOutcome, SECTOR, SimDisk},
+    disk::sim::{CrashOutcome, PAGE, SECTOR, SimDisk},
 };
 
 use crate::common::*;
@@ -42,6 +42,22 @@ impl Fixture {
             put(&mut fixture.opened.log, Write { compact_to: Some(base), ..write });
             fixture.last += 1;
         }
+        fixture
+    }
+
+    /// A recycled segment whose old and new batches each hold one value of the same size.
+    fn recycled_with(value: impl Fn(u64) -> Vec<u8>) -> Self {
+        let mut fixture = Self::new(Segment::New);
+        while last_batch(&fixture.disk).0 < segment(5) {
+            fixture.put(&[value(fixture.last)]);
+            if last_batch(&fixture.disk).1.start == PAGE {
+                let base = Position::new(1, fixture.last);
+                let write = fixture.write(&[value(fixture.last)]);
+                put(&mut fixture.opened.log, Write { compact_to: Some(base), ..write });
+                fixture.last += 1;
+            }
+        }
+        assert!(fixture.is_recycled());
         fixture
     }
 
@@ -154,6 +170,7 @@ fn overwritten_byte_is_corruption_in_a_sector_that_is_known_to_be_written() {
         (Segment::New, vec![noise(1, 10_000)]),
         (Segment::New, vec![noise(2, 700); 6]),
         (Segment::Recycled, vec![noise(3, 300)]),
+        (Segment::Recycled, vec![noise(4, 700)]),
     ] {
         let mut fixture = Fixture::new(kind);
         fixture.put(&values);
@@ -208,6 +225,53 @@ fn torn_batch_is_dropped() {
         Fixture::new(kind).tear(&vec![noise(2, 100); 60]);
         Fixture::new(kind).tear(&[sparse.clone()]);
     }
+}
+
+/// Constant text with one digit.
+fn text_with_digit(length: usize, at: usize, digit: u8) -> Vec<u8> {
+    let mut value: Vec<u8> = b"constant text".iter().copied().cycle().take(length).collect();
+    value[at] = b'0' + digit;
+    value
+}
+
+/// The old content of an unwritten sector then often differs from the new in a single bit.
+#[test]
+fn torn_batch_over_nearly_equal_commands_is_dropped() {
+    // The records of the last three end at a sector's end, shortly before it, and at a page's end.
+    for length in [700, 3_000, 10_000, 820, 815, 3_892] {
+        for at in [length / 2, length - 1] {
+            for digit in [0, 3, 5] {
+                let old = |index| text_with_digit(length, at, 1 + u8::from(index % 3 == 0));
+                Fixture::recycled_with(old).tear(&[text_with_digit(length, at, digit)]);
+            }
+        }
+    }
+}
+
+#[test]
+fn flipped_bit_in_the_constant_part_of_nearly_equal_commands_is_corruption() {
+    for length in [700, 3_000, 10_000, 820, 815, 3_892] {
+        let value = |index| text_with_digit(length, length - 2, u8::from(index % 3 == 0));
+        let mut fixture = Fixture::recycled_with(value);
+        fixture.put(&[value(0)]);
+        corrupt_each_byte(&fixture.disk, one_bit, assert_corrupt);
+    }
+}
+
+#[test]
+fn torn_batch_whose_checksum_points_to_a_bit_by_chance_is_dropped() {
+    // The checksum takes the loss of its own polynomial for a flip of the preceding bit.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let mut value = vec![0; 2_000];
+    let boundary = 2 * SECTOR - HEADER - 44;
+    value[..boundary].fill(b'x');
+    value[boundary..boundary + 4].copy_from_slice(&POLYNOMIAL.to_le_bytes());
+    let Fixture { disk, mut opened, last } = Fixture::new(Segment::New);
+    let entry = Entry { payload: Payload::Command(value.into()), ..entry(1, last + 1, 0) };
+    disk.halt_after(1);
+    try_put(&mut opened.log, Write { entries: vec![entry], ..append(1, 0, 0) }).unwrap_err();
+    disk.crash(|write| write.tear(SECTOR, |sector| sector < 2));
+    assert_eq!(open(&disk, SIZE).recovered.last.index.0, last);
 }
 
 #[test]
