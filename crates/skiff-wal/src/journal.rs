@@ -379,10 +379,11 @@ fn open_log(
     let allocator = || Preallocator::new(disk.clone()).map(Box::new);
     // Each group has its own policy for gaps.
     let lenient = Opening { on_lost_data: OnLostData::Mend, ..opening.clone() };
+    let owner = open::Owner::Journal(record::is_summary);
     let stored = identity::read(&disk);
     let opened = match stored {
         Ok(None) if !is_new => Err(missing(layout.root())),
-        _ => Log::open_with(disk.clone(), &lenient, options, allocator()?, record::is_summary),
+        _ => Log::open_with(disk.clone(), &lenient, options, allocator()?, owner),
     };
     match opened {
         Err(error) if error.is_damage() && opening.rejoin => {

@@ -123,6 +123,12 @@ impl Retention {
     pub(crate) fn tick(&mut self, member: &mut Member, cx: &mut Context) {
         self.update(member, cx);
         member.raft.resume_compaction();
+        // A restart forgets the entries' sizes, and that a hold has limited the last compaction. A
+        // log that takes no entry gets no further snapshot, so nothing else would compact it.
+        let has_moved = self.ours(cx).any(|hold| hold.index < self.release.index());
+        if has_moved && cx.space().is_unwritable() {
+            member.raft.drop_trailing_window();
+        }
     }
 
     /// Follows every step, so that a feed never sees a new base without the copy that it needs.

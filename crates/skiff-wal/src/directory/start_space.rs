@@ -1,14 +1,14 @@
 //! Keeps space for the next start of a standalone node.
 //!
-//! A start rewrites `IDENTITY` through a temporary file, and after a crash it copies the last batch.
-//! It returns that space before it ends, but cannot begin on a volume that another program has
-//! filled. So the directory has one file without data, which such a start deletes and then creates
-//! again. A host has a [larger reserve](crate::journal) for the same purpose.
+//! A start rewrites `IDENTITY` through a temporary file, and after a crash it copies the last
+//! batch. It returns that space before it ends, but cannot begin on a volume that another program
+//! has filled. So the directory has one file without data, which such a start deletes and then
+//! creates again. A host has a [larger reserve](crate::journal) for the same purpose.
 //!
 //! The file does not cover every case:
 //!
-//! - A start needs more space if the last write before a crash was larger than the file, or if the
-//!   log must begin a new segment.
+//! - A start needs more space if the last write before a crash was larger than the file.
+//! - A start that finds the last segment full keeps 16 KiB for a small segment.
 //! - A start keeps a smaller file if another program takes some of the space meanwhile, or if the
 //!   start must rewrite a file that a power cut has emptied. The next start with enough free space
 //!   restores the full size.

@@ -20,6 +20,7 @@ use crate::{
         Disk, DiskFile,
         sim::{CrashOutcome, PAGE, SECTOR, SimDisk},
     },
+    recovery::open::Owner,
     write::allocator::OnDemand,
 };
 
@@ -67,8 +68,8 @@ impl Harness {
     ) -> Result<Self, StoreError> {
         let options = Options { segment_size, fresh_log: LogId(7) };
         let allocator = Box::new(OnDemand::new(disk.clone()));
-        let opened =
-            Log::open_with(disk.clone(), &Opening::default(), options, allocator, is_summary)?;
+        let owner = Owner::Journal(is_summary);
+        let opened = Log::open_with(disk.clone(), &Opening::default(), options, allocator, owner)?;
         let rng = fastrand::Rng::with_seed(seed);
         let writer = Writer::open(opened.log, &opened.recovered)?;
         let acknowledged = model.clone();

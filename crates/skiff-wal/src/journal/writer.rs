@@ -138,6 +138,7 @@ impl<D: Disk> Writer<D> {
             table.set(State { boot: state.boot.saturating_add(1), ..state }, summary);
         }
         log.places = Some(Vec::new());
+        log.is_journal = true;
         let logs = Arc::new(Logs { table: Mutex::new(table), journal: log.reader() });
         let summaries = [Summaries::default(); LEVELS];
         let mut writer =

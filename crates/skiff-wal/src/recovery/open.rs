@@ -67,6 +67,14 @@ pub struct Opened<D: Disk> {
     pub snapshots: Snapshots<D>,
 }
 
+/// The user of a log.
+#[derive(Clone, Copy)]
+pub(crate) enum Owner {
+    Node,
+    /// A host's journal, some of whose entries are expendable.
+    Journal(IsExpendable),
+}
+
 impl<D: Disk> Log<D> {
     /// Opens the log in the directory, or creates one if the directory never held a log.
     ///
@@ -76,7 +84,7 @@ impl<D: Disk> Log<D> {
     /// lost synced data. The data is unchanged in these cases.
     pub fn open(disk: D, opening: &Opening, options: Options) -> Result<Opened<D>, StoreError> {
         let allocator = Box::new(OnDemand::new(disk.clone()));
-        Self::open_with(disk, opening, options, allocator, NONE_EXPENDABLE)
+        Self::open_with(disk, opening, options, allocator, Owner::Node)
     }
 
     /// Like `open`, with the given allocator. Locks the directory, and chooses between resuming a
@@ -86,7 +94,7 @@ impl<D: Disk> Log<D> {
         opening: &Opening,
         options: Options,
         allocator: Box<dyn Allocator<D>>,
-        is_expendable: IsExpendable,
+        owner: Owner,
     ) -> Result<Opened<D>, StoreError> {
         let setup =
             Setup { directory: Arc::new(Directory::lock(disk.clone())?), options, allocator };
@@ -124,7 +132,7 @@ impl<D: Disk> Log<D> {
         }
         let mut opened = match stored {
             Some(stored) if stored.identity.boot > 0 => {
-                reopen(setup, opening, &stored, format, &view, &files, is_expendable)
+                reopen(setup, opening, &stored, format, &view, &files, owner)
             }
             // Creation writes IDENTITY first, so no crash leaves this state. A new log here would
             // hide the loss of a member's votes and entries.
@@ -248,7 +256,7 @@ fn reopen<D: Disk>(
     format: u32,
     view: &ReadOnlyDisk<D>,
     files: &Files,
-    is_expendable: IsExpendable,
+    owner: Owner,
 ) -> Result<Opened<D>, StoreError> {
     let disk = setup.directory.disk().clone();
     // This checks the names of the cluster and the node, and increments the boot counter.
@@ -263,6 +271,10 @@ fn reopen<D: Disk>(
     }
     // The higher of the watermarks in IDENTITY and SYNCED. Format 1 has no SYNCED.
     let watermark = Watermark::read(view, stored, format)?;
+    let is_expendable = match owner {
+        Owner::Node => NONE_EXPENDABLE,
+        Owner::Journal(is_expendable) => is_expendable,
+    };
     let recovery = recovery::recover(view, stored, watermark, files, is_expendable)?;
     // A gap is a range of corrupt entries. Under the other policy the log opens with its gaps, and
     // the node fetches those entries from its peers.
@@ -295,6 +307,8 @@ fn reopen<D: Disk>(
     let end = recovery.end;
     let fragments_end = recovery.fragments_end;
     let (mut log, recovered) = start(setup, stored, synced_file, recovery)?;
+    // A journal's marker must not get a small segment, because its reserve counts whole ones.
+    log.is_journal = matches!(owner, Owner::Journal(_));
     log.write_open_marker()?;
     // Writing the marker has advanced the watermark in memory, and this takes it back before it
     // reaches the disk: a background thread copies it to SYNCED, and each write of IDENTITY
@@ -426,6 +440,7 @@ fn start<D: Disk>(
         next_segment: recovery.next_segment,
         spare: Vec::new(),
         places: None,
+        is_journal: false,
         owes_start_space: false,
         group: Group::default(),
         tail,

@@ -44,6 +44,10 @@ impl Group {
         self.changes.extend(Change::of(at, record));
     }
 
+    pub(crate) fn has_entries(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::Append(..)))
+    }
+
     /// Returns the index through which this batch compacts the log, if any.
     pub(crate) fn compacted(&self) -> Option<Index> {
         self.changes.iter().rev().find_map(|change| match change {

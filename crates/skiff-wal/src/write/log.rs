@@ -111,6 +111,8 @@ pub struct Log<D: Disk> {
     pub(crate) last_missing: Index,
     /// Files that can be recycled as segments.
     pub(crate) spare: Vec<String>,
+    /// Whether this is a host's journal, which has its own reserve for a full volume.
+    pub(crate) is_journal: bool,
     /// Whether the space for the next start has become a segment.
     pub(crate) owes_start_space: bool,
     /// The group commit in progress: the batch under construction, and how many writes it

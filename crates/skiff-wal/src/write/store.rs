@@ -31,8 +31,8 @@ use crate::{
     feed::FeedFiles,
     format::location::LogId,
     read::reader::Reader,
-    recovery::last_batch::NONE_EXPENDABLE,
     recovery::lost::Lost,
+    recovery::open::Owner,
     write::{
         allocator::Preallocator,
         log::{self, Log, Options},
@@ -80,8 +80,7 @@ impl<D: Disk> Persistence for DiskPersistence<D> {
             let shared = start_space.clone();
             let allocator =
                 Box::new(Preallocator::preceded_by(disk.clone(), move || shared.keep())?);
-            let opened =
-                Log::open_with(disk.clone(), opening, options, allocator, NONE_EXPENDABLE)?;
+            let opened = Log::open_with(disk.clone(), opening, options, allocator, Owner::Node)?;
             start_space.keep();
             Ok(opened)
         });

@@ -348,3 +348,26 @@ fn a_start_that_needs_a_new_segment_takes_that_before_its_start_space() {
         assert!(persistence.open(&opening()).is_ok(), "{writes} writes, {enough} bytes free");
     }
 }
+
+#[test]
+fn a_log_that_has_filled_its_volume_restarts_votes_and_shrinks() {
+    const SEGMENT: u64 = 1 << 20;
+    let disk = SimDisk::new();
+    let start = || DiskPersistence::on(disk.clone()).segment_size(SEGMENT).open(&opening());
+    drop(start().unwrap());
+    // Less than a segment is free.
+    disk.limit(Some(used(&disk) + SEGMENT / 2));
+    let mut last = 0;
+    for term in 1..10 {
+        drop(start().unwrap());
+        let mut opened = open(&disk, SEGMENT);
+        while try_put(&mut opened.log, append(term, last + 1, last + 2)).is_ok() {
+            last += 1;
+        }
+        put(&mut opened.log, vote(term + 1, 7));
+    }
+    assert!(last > 200, "{last}");
+    let mut opened = open(&disk, SEGMENT);
+    assert_eq!(opened.recovered.last.index.0, last);
+    put(&mut opened.log, begin_after(10, 1_000, append(10, 1_001, 1_002)));
+}

@@ -160,10 +160,10 @@ fn callers_on_a_follower_and_remote_clients_learn_the_hold() {
 /// After a release, a snapshot may replace the follower's log. After an advance, it compacts its log.
 #[test_fork::test]
 fn a_follower_that_cannot_store_the_change_of_a_hold_catches_up() {
-    for releases in [false, true] {
+    for (releases, restarts) in [(false, 0), (true, 0), (false, 3), (true, 3)] {
         simulate(1, move |machine| {
             until_power_cut(machine, async move {
-                let full = on_disk(machine).await;
+                let mut full = on_disk(machine).await;
                 let leader = add_in_memory(&full, "b", "127.0.0.1:7001").await;
                 let _third = add_in_memory(&full, "c", "127.0.0.1:7002").await;
                 full.transfer_leadership(Some("b")).await.unwrap();
@@ -177,6 +177,14 @@ fn a_follower_that_cannot_store_the_change_of_a_hold_catches_up() {
                 }
                 assert!(full.applied() < leader.applied());
                 let cursors = consume(&full, 400).await;
+                for _ in 0..restarts {
+                    full.stop().await.unwrap();
+                    machine.fill(0);
+                    let disk = DiskPersistence::new(DATA_DIR).segment_size(MEBI as u64);
+                    let builder = Node::builder().id("a").listen(ON_DISK).persistence(disk);
+                    full = builder.snapshot_after(Some(50), None).start().await.unwrap();
+                    sleep(5 * SECOND).await;
+                }
 
                 if releases {
                     leader.release_feed(HOLD).await.unwrap();

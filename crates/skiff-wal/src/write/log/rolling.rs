@@ -3,8 +3,9 @@
 //! The log requests its next segment from the allocator in advance, so that a write rarely waits
 //! for a new file. A compacted segment becomes a *spare* file, which a later request can reuse.
 //!
-//! Freeing segments takes a batch, and that batch may need a segment which a full volume cannot give.
-//! The log then borrows the [space for its next start](start_space) as a small segment.
+//! A log that has filled its volume must still start, vote and free segments. Each takes a batch,
+//! which may need a new segment. Such a batch gets a segment of the smallest size. If it frees
+//! segments, it borrows the [space for the next start](start_space) for that.
 //!
 //! On Windows, a backup program may hold a spare file open for minutes. Waiting for that file would
 //! stall the writes, so the log skips it, and keeps it listed for a later request.
@@ -38,7 +39,7 @@ impl<D: Disk> Log<D> {
         // The segment is durable before the link to it. Otherwise a crash could leave a link to a
         // missing file, which recovery reports as data loss.
         let next = match self.next_segment_for(span) {
-            Err(StoreError::Full { .. }) if self.may_borrow_for(span) => self.borrow_segment()?,
+            Err(StoreError::Full { .. }) if self.is_vital(span) => self.small_segment()?,
             next => next?,
         };
         let mut batch = BatchBuilder::default();
@@ -84,24 +85,30 @@ impl<D: Disk> Log<D> {
         self.take_segment()
     }
 
-    /// Whether the pending batch of `span` bytes frees segments, and fits into the smallest one.
-    fn may_borrow_for(&self, span: u64) -> bool {
-        // A host's journal lends segments from its own reserve.
-        let is_journal = self.places.is_some();
-        let frees_segments = self.group.is_reset || self.first_needed() > self.first_segment;
-        !is_journal && frees_segments && FIRST_BATCH + span + RESERVE <= SIZE_MIN
+    /// Whether the pending batch of `span` bytes gets a small segment on a full volume.
+    fn is_vital(&self, span: u64) -> bool {
+        // Entries would use up the space that starts and votes need.
+        let is_needed = self.frees_segments() || !self.group.has_entries();
+        !self.is_journal && is_needed && FIRST_BATCH + span + RESERVE <= SIZE_MIN
     }
 
-    /// Turns the space for the next start into a segment, or else creates the smallest segment.
-    fn borrow_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
-        self.owes_start_space |= self.directory.disk().open(start_space::NAME).is_ok();
+    fn frees_segments(&self) -> bool {
+        self.group.is_reset || self.first_needed() > self.first_segment
+    }
+
+    /// Creates the smallest segment. A batch that frees segments takes the space for the next start
+    /// instead, because only such a batch can return that space.
+    fn small_segment(&mut self) -> Result<Segment<D::File>, StoreError> {
+        let borrows =
+            self.frees_segments() && self.directory.disk().open(start_space::NAME).is_ok();
+        self.owes_start_space |= borrows;
         let number = self.next_segment;
         self.next_segment += 1;
         self.request_segment(SegmentRequest {
             log: self.log,
             number,
             size: SIZE_MIN,
-            reuse: Some(start_space::NAME.to_owned()),
+            reuse: borrows.then(|| start_space::NAME.to_owned()),
             batch_bytes: 0,
             is_awaited: true,
         });
