@@ -3,11 +3,12 @@
 //! A quorum can go on without a member whose disk a hold has filled. That member cannot store the
 //! entry that advances or releases the hold, so it would keep its log, and stay full, for ever.
 //!
-//! Each profile therefore tells up to which index the sender's holds need no feed. The member
-//! believes a peer that is ahead of it, until it has caught up with that peer's holds.
+//! Each profile therefore reports the index up to which the sender's holds need no feed. The member
+//! uses the index of a peer that is ahead of it, until it has caught up with that peer's holds.
 //!
-//! For example, a member is stuck at index 900 with a hold at 100. A peer has applied 2,000 entries,
-//! and its oldest hold is at 1,500. The member compacts its log as if its own hold were there.
+//! For example, a member is stuck at index 900 with a hold at 100. A peer has applied 2,000
+//! entries, and its oldest hold is at 1,500. The member compacts its log as if its own hold were
+//! there.
 
 use skiff_core::Index;
 
