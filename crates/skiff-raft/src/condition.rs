@@ -187,9 +187,8 @@ impl Problem<'_> {
             }
             // At the limit, either the hold is lost or the disk is full.
             Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
-                let problem = format!(
-                    "the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes of log"
-                );
+                let problem =
+                    format!("the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes");
                 let remedy = "check that its consumer runs, or release the hold";
                 Condition::new("feed-hold-lagging", Warning, problem, remedy)
             }

@@ -299,10 +299,11 @@ pub struct FeedHoldStatus {
     pub name: String,
     /// The last entry that its consumer no longer needs.
     pub index: u64,
-    /// The estimated disk space of the log after that entry.
+    /// The estimated disk space of the log after that entry. It includes the emitted items, unless
+    /// `limit_bytes` is the configured limit, which does not count them.
     pub bytes: u64,
     /// The size at which the hold reaches its [limit](crate::Builder::max_feed_hold_bytes) or fills
-    /// the disk, whichever is less. `u64::MAX` without a limit or a disk.
+    /// the disk, whichever comes first. `u64::MAX` without a limit or a disk.
     pub limit_bytes: u64,
     /// Whether a feed can resume from the hold on this node.
     pub available: bool,

@@ -1,5 +1,7 @@
 //! The I/O that a driver does for feed holds.
 
+use std::collections::BTreeMap;
+
 use skiff_core::{Index, NodeId};
 use skiff_storage::InstanceId;
 use skiff_transport::{FeedChunk, FeedFetch};
@@ -26,6 +28,8 @@ pub enum FeedTask {
         /// The first index of each chunk.
         firsts: Vec<Index>,
     },
+    /// Find the size of each segment of the feed's history.
+    MeasureHistory,
     /// Read the start of this range of the feed for a peer. The range is applied.
     Read {
         /// The member that has asked.
@@ -46,6 +50,8 @@ pub enum FeedResult {
     Stored(Option<CopiedChunk>),
     /// The chunks are removed, as far as that was possible.
     Removed,
+    /// The sizes in bytes by first index.
+    HistoryMeasured(BTreeMap<Index, u64>),
     /// A chunk was read for a peer.
     Read {
         /// The member that has asked.

@@ -167,8 +167,8 @@ impl Sessions {
         self.holds.list()
     }
 
-    /// Whether the hold of that name is at `hold` or later, or only changes of holds lie between.
-    /// Skipping such a change keeps a consumer from reacting to its own entries for ever.
+    /// Whether the hold of that name is at `hold` or later, or only a few changes of holds lie
+    /// between. Skipping such a change keeps a consumer from reacting to its own entries for ever.
     #[must_use]
     pub fn covers_hold(&self, hold: &FeedHold) -> bool {
         self.holds.covers(hold)

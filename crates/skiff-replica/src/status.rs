@@ -235,7 +235,7 @@ pub enum TimeoutEvidence {
 pub struct HeldLog {
     /// The hold.
     pub hold: crate::sessions::FeedHold,
-    /// The estimated disk space of the log after it.
+    /// The estimated disk space of the log after it, with its items unless `limit` is the bound.
     pub bytes: u64,
     /// The size at which the hold reaches its bound, or would fill the disk.
     pub limit: u64,

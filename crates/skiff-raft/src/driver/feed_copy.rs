@@ -19,7 +19,7 @@
 
 mod chunk;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use skiff_replica::{
     CopiedChunk, FeedResult, FeedTask, Index, Input, InstanceId,
@@ -73,6 +73,15 @@ impl Driver {
                 }
                 FeedResult::Removed
             }),
+            // The history is in the feed's own store, and not among the copies.
+            FeedTask::MeasureHistory => {
+                let mailbox = self.mailbox.clone();
+                let store = self.storage.feed();
+                self.storage.workers().spawn_blocking(move || {
+                    let result = FeedResult::HistoryMeasured(segment_sizes(&*store));
+                    mailbox.input(Input::FeedTaskDone(result));
+                });
+            }
             // The other side of a copy: a peer has asked this node for a chunk.
             FeedTask::Read { peer, fetch } => {
                 let mailbox = self.mailbox.clone();
@@ -206,6 +215,12 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedC
     }
     chunk.last = reader.passed().min(fetch.last);
     Some(chunk.to_message())
+}
+
+/// A segment that cannot be measured counts as empty. It may have been removed since the listing.
+fn segment_sizes(store: &dyn FeedStore) -> BTreeMap<Index, u64> {
+    let segments = store.list().unwrap_or_default().into_iter();
+    segments.map(|segment| (segment, store.size(segment).unwrap_or(0))).collect()
 }
 
 fn or_warn<T>(action: &str, result: Result<T, StoreError>) -> Option<T> {

@@ -32,8 +32,9 @@ impl<M: Snapshots> Node<M> {
     /// new hold costs a second read.
     ///
     /// A hold never moves back, except that one from before a restore or a recovery is replaced. It
-    /// also stays, without an entry, if only changes of holds lie before `cursor`. The hold moves
-    /// past entries after `cursor` that had no command and that all members have compacted.
+    /// also stays, without an entry, if only a few changes of holds lie before `cursor`, or if a
+    /// full disk has space only for an advance that frees some. The hold moves past entries after
+    /// `cursor` that had no command and that all members have compacted.
     /// After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
     ///
     /// # Errors

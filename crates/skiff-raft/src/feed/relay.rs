@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::{Cursor, FeedError};
-use crate::{CommandError, EndSignal, MemberRole, Node, NodeError};
+use crate::{EndSignal, MemberRole, Node, NodeError};
 
 /// The hold advances at most once in this interval, because each advance is a log entry.
 const ADVANCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -191,15 +191,8 @@ where
                 biased;
                 () = end.requested() => return Ok(()),
                 () = sleep_until(advance_at.unwrap_or_else(Instant::now)), if advance_at.is_some() => {
-                    advance_at = match self.advance_hold(*delivered).await {
-                        // A full disk may accept only a longer advance, which a new run would
-                        // never reach.
-                        Err(Failure::Feed(FeedError::Write(CommandError::Full { .. }))) => {
-                            Some(Instant::now() + ADVANCE_INTERVAL)
-                        }
-                        Err(failure) => return Err(failure),
-                        Ok(()) => None,
-                    };
+                    self.advance_hold(*delivered).await?;
+                    advance_at = None;
                     continue;
                 }
                 next = feed.next() => next?.map(|next| next.emitted::<T>()),

@@ -17,6 +17,7 @@
 
 mod chunks;
 mod copy;
+mod history_size;
 mod log_size;
 mod promotion;
 mod release;
@@ -26,7 +27,10 @@ use skiff_core::{Index, NodeId, Raft, Run};
 use skiff_storage::DiskSpace;
 use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
-use self::{copy::FeedCopy, log_size::LogSize, release::Release, server::FeedServer};
+use self::{
+    copy::FeedCopy, history_size::HistorySize, log_size::LogSize, release::Release,
+    server::FeedServer,
+};
 use super::Member;
 use crate::{
     context::Context,
@@ -46,10 +50,25 @@ const FREED_MIN: u64 = 1 << 20;
 /// The space that one hold takes.
 #[derive(Clone, Copy, Debug)]
 struct Usage {
-    /// The size of its entries, without the items of copied ones.
+    /// The size of its entries, without their items.
     log_bytes: u64,
     /// The same with those items.
     disk_bytes: u64,
+}
+
+/// The size of a hold, as one of its limits counts it.
+#[derive(Clone, Copy, Debug)]
+struct Fill {
+    bytes: u64,
+    limit: u64,
+}
+
+impl Fill {
+    /// Compares the two ratios. Of two empty ones, the one with the lower limit is fuller.
+    fn is_fuller_than(self, other: Self) -> bool {
+        let own = u128::from(self.bytes.max(1)) * u128::from(other.limit);
+        own > u128::from(other.bytes.max(1)) * u128::from(self.limit)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +80,7 @@ pub(crate) struct Retention {
     /// Whether a hold could be unknown at the last update.
     awaits_holds: bool,
     size: LogSize,
+    history: HistorySize,
     /// The log's base at the last update, and the index after which it was to be kept.
     base: Index,
     kept: Option<Index>,
@@ -87,12 +107,19 @@ impl Retention {
         self.kept.is_none() && self.holds.as_ref().is_some_and(|holds| !holds.is_empty())
     }
 
+    pub(crate) fn held_log_bytes(&self) -> u64 {
+        self.kept.map_or(0, |kept| self.size.after(kept))
+    }
+
+    /// The hold of this name, if it has an effect in this instance.
+    pub(crate) fn find(&self, name: &str, cx: &Context) -> Option<&FeedHold> {
+        self.ours(cx).find(|hold| hold.name == name)
+    }
+
     /// Whether a change releases a hold, or lets the log free a segment. Such changes are few, so
     /// they cannot use up the last free space, as an advance after every item could.
     pub(crate) fn is_freed_by(&self, change: &HoldChange, raft: &Raft, cx: &Context) -> bool {
-        let Some(hold) = self.ours(cx).find(|hold| hold.name == change.name()) else {
-            return false;
-        };
+        let Some(hold) = self.find(change.name(), cx) else { return false };
         let HoldChange::Hold(advanced) = change else { return true };
         let is_oldest = self.ours(cx).all(|other| other.index >= hold.index);
         let before = self.usage(hold.index, raft).disk_bytes;
@@ -117,6 +144,9 @@ impl Retention {
     pub(crate) fn space_measured(&mut self, room: &DiskSpace, member: &Member, cx: &Context) {
         self.size.measured(member.raft.base().index, room, cx.space().is_unwritable());
         self.copy.space_measured();
+        if self.ours(cx).next().is_some() {
+            self.history.space_measured(room.free);
+        }
     }
 
     /// Compacts what is no longer held. Doing so at each change of a hold would double its writes.
@@ -207,7 +237,10 @@ impl Retention {
     }
 
     pub(crate) fn next_task(&mut self) -> Option<FeedTask> {
-        self.copy.next_task().or_else(|| self.server.next_task())
+        self.copy
+            .next_task()
+            .or_else(|| self.server.next_task())
+            .or_else(|| self.history.next_task())
     }
 
     pub(crate) fn task_done(&mut self, result: FeedResult, cx: &mut Context) {
@@ -216,6 +249,7 @@ impl Retention {
             FeedResult::ListFailed => self.copy.list_failed(cx),
             FeedResult::Stored(chunk) => self.copy.stored(chunk, cx),
             FeedResult::Removed => self.copy.removed(),
+            FeedResult::HistoryMeasured(segments) => self.history.measured(segments),
             FeedResult::Read { peer, chunk } => self.server.read(peer, chunk, cx),
         }
     }
@@ -242,22 +276,27 @@ impl Retention {
         let base = raft.base().index;
         let held = |hold: &FeedHold| {
             let is_ours = hold.instance == cx.local.instance();
-            let usage = self.usage(hold.index, raft);
+            let Fill { bytes, limit } = self.fill(hold.index, raft, cx);
             let missing = self.copy.chunks().first_missing(hold.index.next());
             let is_expected = self.expected_from().is_some_and(|from| from <= missing);
             HeldLog {
                 hold: hold.clone(),
-                bytes: if is_ours { usage.log_bytes } else { 0 },
-                limit: cx
-                    .local
-                    .settings
-                    .feed_hold_bytes
-                    .min(cx.space().hold_capacity(usage.log_bytes)),
+                bytes: if is_ours { bytes } else { 0 },
+                limit,
                 is_complete: is_ours && missing > base,
                 is_copying: is_ours && missing <= base && is_expected,
             }
         };
         self.holds.iter().flatten().map(held).collect()
+    }
+
+    /// Compares a hold at `index` with the limit that it will reach first: its bound, which counts
+    /// no items, or a full disk.
+    fn fill(&self, index: Index, raft: &Raft, cx: &Context) -> Fill {
+        let Usage { log_bytes, disk_bytes } = self.usage(index, raft);
+        let bound = Fill { bytes: log_bytes, limit: cx.local.settings.feed_hold_bytes };
+        let disk = Fill { bytes: disk_bytes, limit: cx.space().hold_capacity(disk_bytes) };
+        if bound.is_fuller_than(disk) { bound } else { disk }
     }
 
     /// The holds that have an effect in this instance.
@@ -337,9 +376,11 @@ impl Retention {
 
     /// The space that a hold at `index` takes.
     fn usage(&self, index: Index, raft: &Raft) -> Usage {
-        let log = self.size.after(index.max(raft.base().index));
+        let start = index.max(raft.base().index);
+        let log = self.size.after(start);
+        let items = self.history.after(start);
         let copied = self.copy.chunks().size_after(index);
-        Usage { log_bytes: log + copied.log_bytes, disk_bytes: log + copied.disk_bytes }
+        Usage { log_bytes: log + copied.log_bytes, disk_bytes: log + items + copied.disk_bytes }
     }
 
     /// Continues the copy for those of the `held` indexes that precede the log.

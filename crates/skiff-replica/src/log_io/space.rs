@@ -150,8 +150,8 @@ impl Space {
             && refusal.cause == RefusalCause::NoSpace
         {
             refusal.reason = format!(
-                "{}; the feed hold `{name}` keeps about {} of log: advance or release it to free \
-                 that space",
+                "{}; the feed hold `{name}` keeps about {}: advance or release it to free that \
+                 space",
                 refusal.reason,
                 Bytes(*bytes)
             );
@@ -171,7 +171,7 @@ impl Space {
         self.oldest_hold = None;
     }
 
-    pub(crate) fn held_bytes(&self) -> u64 {
+    fn held_bytes(&self) -> u64 {
         self.oldest_hold.as_ref().map_or(0, |hold| hold.bytes)
     }
 

@@ -14,11 +14,11 @@ impl Replica {
         self.retention.expected_from()
     }
 
-    /// The estimated space that the node's feed holds keep.
+    /// The estimated size of the log that the node's feed holds keep.
     #[must_use]
     #[inline]
     pub fn held_bytes(&self) -> u64 {
-        self.cx.space().held_bytes()
+        self.retention.held_log_bytes()
     }
 
     /// Whether there are holds, but each belongs to another instance or has exceeded its bound.

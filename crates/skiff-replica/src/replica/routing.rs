@@ -28,7 +28,7 @@ use crate::{
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
     requests::{Operation, Path, Stage, fields, validation},
-    sessions::Proposal,
+    sessions::{HoldChange, Proposal},
     types::{LinkId, is_remote},
 };
 
@@ -309,6 +309,9 @@ impl Replica {
     fn route_command(&mut self, token: Token, proposal: Proposal) {
         // Free space and the members' versions can change, so each attempt checks them again.
         if let Some(refused) = self.check_command(token, &proposal) {
+            if refused.is_by_storage() && self.may_skip_advance(&proposal) {
+                return self.cx.respond(token, Bytes::new());
+            }
             return self.refuse_command(token, proposal, refused);
         }
         // If the state machine needs the leader's wall clock, the leader writes that in an
@@ -440,6 +443,16 @@ impl Replica {
     fn frees_held_log(&self, proposal: &Proposal, raft: &Raft) -> bool {
         let Proposal::Hold(change) = proposal else { return false };
         !self.cx.space().is_unwritable() && self.retention.is_freed_by(change, raft, &self.cx)
+    }
+
+    /// Whether a proposal that lacks space succeeds without an entry. The hold then keeps more than
+    /// its consumer needs, which is safe. After an error, the consumer would start at the hold
+    /// again, and never reach an advance that frees the log.
+    fn may_skip_advance(&self, proposal: &Proposal) -> bool {
+        let Proposal::Hold(change) = proposal else { return false };
+        let HoldChange::Hold(hold) = &**change else { return false };
+        // Such a store refuses a long advance too, which the consumer must then repeat.
+        !self.cx.space().is_unwritable() && self.retention.find(&hold.name, &self.cx).is_some()
     }
 
     /// Refuses a command. A leader without space defers it instead if a leadership transfer may

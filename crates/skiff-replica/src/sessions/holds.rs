@@ -10,6 +10,9 @@ use crate::error::Refused;
 /// The tags continue those of [`SessionEntry`](super::SessionEntry).
 const HOLD: u8 = 5;
 const RELEASE: u8 = 6;
+/// A hold covers fewer changes of holds than this, or those entries could fill the disk. One change
+/// of every hold must stay well below it, or idle consumers would keep each other advancing.
+const COVERED_MAX: u64 = 4 * FeedHold::COUNT_MAX as u64;
 
 /// A consumer's position in the change feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,10 +156,10 @@ impl Holds {
 
     pub(super) fn covers(&self, hold: &FeedHold) -> bool {
         let HoldRun { before, last } = self.run;
-        self.find(&hold.name).map(|at| &self.list[at]).is_ok_and(|held| {
-            held.instance == hold.instance
-                && (hold.index <= held.index || (before <= held.index && hold.index <= last))
-        })
+        let Ok(held) = self.find(&hold.name).map(|at| &self.list[at]) else { return false };
+        let distance = hold.index.0.saturating_sub(held.index.0);
+        let is_in_run = before <= held.index && hold.index <= last;
+        held.instance == hold.instance && (distance == 0 || (is_in_run && distance < COVERED_MAX))
     }
 
     /// No bytes if there is no hold.

@@ -68,7 +68,7 @@ pub(super) async fn volume(site: Site, rng: &mut Rng) {
     // A state machine with files may wait for space, and its node serves nothing meanwhile.
     if plan.engine == Engine::Memory {
         if !is_blocked {
-            site.promptly("advance a hold on a full volume", || site.try_move_hold(held)).await;
+            site.promptly("advance a hold on a full volume", || site.try_store_hold(held)).await;
         }
         if rng.bool() {
             restart_repeatedly(site).await;

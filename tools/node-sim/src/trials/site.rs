@@ -154,6 +154,14 @@ impl Site {
         on_node!(self, node => node.hold_feed(HOLD, cursor).await.map_err(text)).await
     }
 
+    /// Also fails if a full volume has skipped the advance.
+    pub(super) async fn try_store_hold(self, cursor: Cursor) -> Result<(), String> {
+        self.try_move_hold(cursor).await?;
+        let holds = on_node!(self, node => node.feed_holds().await.map_err(text)).await?;
+        let has_moved = holds.get(HOLD).is_some_and(|held| held.index() >= cursor.index());
+        if has_moved { Ok(()) } else { Err(format!("the hold is still before {cursor}")) }
+    }
+
     pub(super) async fn release_feed(self) {
         self.release(HOLD).await;
     }

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use skiff::{
-    Client, CommandError, Cursor, FeedError, Host, Node, Outcome, Stateless, disk::DiskPersistence,
+    At, Client, CommandError, Cursor, Emitter, FeedError, Host, Node, Outcome, Snapshots,
+    StateMachine, Stateless, disk::DiskPersistence,
 };
 use skiff_sim_kernel::Machine;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{DATA_DIR, SECOND, simulate, until_power_cut};
 
@@ -97,13 +100,12 @@ fn a_hold_fills_the_volume_and_its_consumer_frees_it() {
 }
 
 /// Uses up the reserve with advances that free nothing.
-async fn advance_until_refused(node: &Node, cursors: &[Cursor]) {
+async fn advance_until_skipped(node: &Node, cursors: &[Cursor]) {
     for cursor in cursors {
-        if let Err(error) = node.hold_feed("second", *cursor).await {
-            return assert!(
-                matches!(error, FeedError::Write(CommandError::Full { .. })),
-                "{error}"
-            );
+        node.hold_feed("second", *cursor).await.unwrap();
+        if node.feed_holds().await.unwrap()["second"] != *cursor {
+            let created = node.hold_feed("third", *cursor).await;
+            return assert!(matches!(created, Err(FeedError::Write(CommandError::Full { .. }))));
         }
     }
     panic!("the reserve has not ended");
@@ -126,7 +128,7 @@ fn a_hold_that_frees_the_log_moves_after_the_reserve_has_ended() {
                 }
                 let accepted = fill(&node).await;
                 let cursors = consume(&node, 1000 + accepted).await;
-                advance_until_refused(&node, &cursors).await;
+                advance_until_skipped(&node, &cursors).await;
 
                 node.release_feed("second").await.unwrap();
                 if releases {
@@ -230,6 +232,126 @@ fn a_host_refuses_the_group_with_the_hold_and_serves_the_others() {
             consume(&held, accepted).await;
             held.release_feed(HOLD).await.unwrap();
             assert_resumes(&held).await;
+        });
+    });
+}
+
+/// Advances the hold after each item, as the documented consumers do, until the feed is idle.
+async fn follow<M: Snapshots>(node: &Node<M>, hold: &str) {
+    let cursor = node.feed_holds().await.unwrap()[hold];
+    let mut feed = node.feed_from(cursor).await.unwrap();
+    while let Ok(item) = timeout(20 * SECOND, feed.next()).await {
+        item.unwrap();
+        node.hold_feed(hold, feed.cursor()).await.unwrap();
+    }
+}
+
+/// Fills the volume with small commands, of which `per_write` share a page.
+async fn fill_with_small_commands(node: &Node, per_write: usize) {
+    let mut refusals = 0;
+    while refusals < 20 {
+        let results = join_all((0..per_write).map(|_| node.command("small"))).await;
+        if results.iter().any(Result::is_err) {
+            refusals += 1;
+            sleep(SECOND).await;
+        }
+    }
+}
+
+async fn assert_consumer_frees_small_commands(machine: Machine, per_write: usize) {
+    let node = on_disk(machine).await;
+    machine.set_capacity(VOLUME / 4);
+    fill_with_small_commands(&node, per_write).await;
+    follow(&node, HOLD).await;
+    let status = node.status().await;
+    assert!(status.feed_holds[0].bytes < 5 * MEBI as u64, "{status:?}");
+    node.command("small").await.unwrap();
+}
+
+#[test_fork::test]
+fn a_consumer_that_has_read_everything_does_not_hold_its_own_advances() {
+    simulate(1, |machine| {
+        until_power_cut(machine, assert_consumer_frees_small_commands(machine, 1));
+    });
+}
+
+#[test_fork::test]
+fn a_consumer_whose_advances_cost_more_than_they_free_gets_no_error() {
+    simulate(1, |machine| {
+        until_power_cut(machine, assert_consumer_frees_small_commands(machine, 4));
+    });
+}
+
+/// Emits an item of the length that each command names.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Expander;
+
+impl StateMachine for Expander {
+    type Command = usize;
+    type Response = ();
+    const EMITS: bool = true;
+
+    fn apply_and_emit(&mut self, length: usize, _: At, feed: &mut Emitter<Self>) {
+        feed.emit(&"x".repeat(length));
+    }
+}
+
+#[test_fork::test]
+fn the_size_of_a_hold_includes_its_items_also_after_a_restart() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            machine.set_capacity(VOLUME);
+            let start = || {
+                let disk = DiskPersistence::new(DATA_DIR).segment_size(MEBI as u64);
+                let builder = Node::builder().state_machine(Expander).id("a").persistence(disk);
+                builder.bootstrap().start()
+            };
+            let assert_lags = async |node: &Node<Expander>| {
+                sleep(5 * SECOND).await;
+                let status = node.status().await;
+                assert!(status.feed_holds[0].bytes > VOLUME as u64 / 2, "{status:?}");
+                assert_eq!(status.conditions[0].code, "feed-hold-lagging");
+            };
+            let node = start().await.unwrap();
+            node.hold_feed(HOLD, Cursor::START).await.unwrap();
+            for _ in 0..100 {
+                node.command(VOLUME / 150).await.unwrap();
+                sleep(SECOND / 2).await;
+            }
+            assert_lags(&node).await;
+            node.snapshot().await.unwrap();
+            node.stop().await.unwrap();
+
+            let node = start().await.unwrap();
+            assert_lags(&node).await;
+            while node.command(VOLUME / 150).await.is_ok() {
+                sleep(SECOND / 2).await;
+            }
+            follow(&node, HOLD).await;
+            node.command(VOLUME / 150).await.unwrap();
+        });
+    });
+}
+
+/// The full member has not stored the entries before the release, so only more space helps.
+#[test_fork::test]
+fn a_quorum_that_needs_a_full_member_behind_the_leader_resumes_on_a_larger_volume() {
+    simulate(1, |machine| {
+        until_power_cut(machine, async move {
+            let full = on_disk(machine).await;
+            let leader = add_in_memory(&full, "b", "127.0.0.1:7001").await;
+            let third = add_in_memory(&full, "c", "127.0.0.1:7002").await;
+            full.transfer_leadership(Some("b")).await.unwrap();
+            for _ in 0..700 {
+                write(&leader).await.unwrap();
+            }
+            third.stop().await.unwrap();
+            leader.release_feed(HOLD).await.unwrap_err();
+
+            machine.set_capacity(2 * VOLUME);
+            sleep(20 * SECOND).await;
+            full.release_feed(HOLD).await.unwrap();
+            assert_resumes(&full).await;
         });
     });
 }

@@ -192,6 +192,7 @@ fn a_hold_advances_on_a_host_without_free_space() {
             }
             node.command("ordinary").await.unwrap_err();
             node.hold_feed("outbox", feed.cursor()).await.unwrap();
+            assert_eq!(node.feed_holds().await.unwrap()["outbox"], feed.cursor());
         });
     });
 }

@@ -39,6 +39,7 @@ impl Node {
                 self.copies.chunks.retain(|first, _| !firsts.contains(first));
                 FeedResult::Removed
             }
+            FeedTask::MeasureHistory => FeedResult::HistoryMeasured(BTreeMap::new()),
             FeedTask::Read { peer, fetch } => {
                 FeedResult::Read { peer, chunk: Some(self.read(fetch)) }
             }
