@@ -123,8 +123,7 @@ impl Holds {
         *highest = applied.max(*highest);
     }
 
-    /// Checks a node's compaction after an event. `is_exempt` if its disk may be full, which lets
-    /// it drop a hold, or may have lost entries.
+    /// Checks a node's compaction after an event. `is_exempt` if its disk may have lost entries.
     pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, is_exempt: bool) -> Verdict {
         let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {

@@ -150,9 +150,8 @@ impl<'w> Cluster<'w> {
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
-        // A node with a full disk may drop a hold, and a corrupt log may have lost the hold's
-        // entry.
-        let is_exempt = node.may_have_been_full() || cx.plan.mode != Mode::Crash;
+        // A corrupt log may have lost the hold's entry.
+        let is_exempt = cx.plan.mode != Mode::Crash;
         let verdict =
             cx.checkers.holds.observe(raft, node.applied().unwrap_or_default(), is_exempt);
         cx.checkers.strict("holds", verdict)?;

@@ -202,7 +202,7 @@ impl Node {
         self.replica().is_some_and(|replica| replica.identity().standing == standing)
     }
 
-    /// Whether the node may ever have found its disk full, which allows it to drop its feed holds.
+    /// Whether the node may ever have found its disk full.
     pub(crate) const fn may_have_been_full(&self) -> bool {
         self.disk.may_fail() || self.history.was_reported_full
     }

@@ -208,14 +208,13 @@ fn probe(
     Ok(attempt.is_some_and(|number| subject.clients.attempt(number).state == State::Succeeded))
 }
 
-/// Whether a healthy node lacks the feed after a hold, although another one has it. A node may
-/// drop a hold if its disk is full.
+/// Whether a healthy node lacks the feed after a hold, although another one has it.
 fn lacks_held_feed(cluster: &Cluster<'_>, healthy: &[usize]) -> bool {
     let nodes = || healthy.iter().map(|node| &cluster.nodes[*node]);
     cluster.cx.plan.mode == Mode::Crash
         && cluster.cx.checkers.holds.current().any(|hold| {
             nodes().any(|node| node.has_feed_after(hold))
-                && nodes().any(|node| !node.has_feed_after(hold) && !node.may_have_been_full())
+                && nodes().any(|node| !node.has_feed_after(hold))
         })
 }
 
