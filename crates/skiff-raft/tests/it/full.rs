@@ -141,7 +141,7 @@ impl skiff::StateMachine for Echo {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_relay_goes_on_while_its_advances_are_refused() {
+async fn a_relay_goes_on_while_its_advances_are_skipped() {
     let store = Gauged::default();
     store.0.free.store(5_000, Ordering::SeqCst);
     let builder = Node::builder().state_machine(Echo).persistence(store.clone());
@@ -152,7 +152,9 @@ async fn a_relay_goes_on_while_its_advances_are_refused() {
     }
     store.0.free.store(0, Ordering::SeqCst);
     eventually("a full disk", async || node.status().await.disk_full).await;
-    node.hold_feed("outbox", node.cursor()).await.unwrap_err();
+    let before = node.feed_holds().await.unwrap();
+    node.hold_feed("outbox", node.cursor()).await.unwrap();
+    assert_eq!(node.feed_holds().await.unwrap(), before);
 
     let delivered = &std::sync::Mutex::new(Vec::new());
     let relay = node.relay("outbox", |_, item: u8| async move {
