@@ -49,6 +49,6 @@ async fn divergence_of_all_state_machines_is_logged_as_error_and_counted() {
 
     let log = std::fs::read_to_string(log).unwrap();
     let metrics = metrics.render();
-    assert!(log.contains("the state machines of a, b diverged at index"), "{log}");
+    assert!(log.contains("the states of `a`, `b` differ at index"), "{log}");
     assert!(metrics.contains("skiff_replicas_differ_total{node=\"a\"} 1"), "{metrics}");
 }

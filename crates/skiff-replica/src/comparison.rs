@@ -5,11 +5,6 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use skiff_core::Index;
 
-/// A clause for the messages about divergence.
-pub const USUAL_CAUSES: &str = "the usual causes are an `apply` that depends on the clock, the \
-    time zone, random numbers or the order of a hash map; a program that was changed without a \
-    higher version; and data of one node in the state, which needs a `digest` that omits it";
-
 /// The members' names, grouped by how their state machines compared at one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -17,7 +17,7 @@ mod transfer;
 
 pub use call::{CommandError, ReadError};
 pub use change::ChangeError;
-pub use fatal::{ReplicaError, StartError};
+pub use fatal::{ReplicaError, StartError, USUAL_CAUSES};
 pub use reason::{ChangeRejection, EntryPosition, Leader, NoSnapshot};
 pub use refused::Refused;
 pub use skiff_transport::Outcome;

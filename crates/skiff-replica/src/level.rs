@@ -32,8 +32,6 @@ pub const MIN_PEER_LEVEL: u32 = 7;
 
 /// From this level in use on, the log and the session table may have a secret.
 pub(crate) const SECRET: u32 = 8;
-/// From this level in use on, stored data with a field that the program would drop is refused.
-pub(crate) const STRICT_FIELDS: u32 = 8;
 /// From this level in use on, the log and the session table may have a record of rejections.
 pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
 /// From this level in use on, the log may contain environment entries.

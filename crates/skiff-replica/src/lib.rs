@@ -42,11 +42,12 @@ mod view;
 
 pub use bootstrap::restart::check_machine;
 pub use commit_status::{CommitStatus, UnknownFate};
-pub use comparison::{Comparison, ComparisonSubject, USUAL_CAUSES};
+pub use comparison::{Comparison, ComparisonSubject};
 pub use data_fault::{DataFault, FinalState, RescueStatus};
 pub use error::{
     ChangeError, ChangeRejection, CommandError, EntryPosition, Leader, NoSnapshot, NotKept,
     NotMended, Outcome, ReadError, Refused, ReplicaError, SnapshotError, StartError, TransferError,
+    USUAL_CAUSES,
 };
 pub use event::{Event, Refusal};
 pub use feed_task::{CopiedChunk, FeedResult, FeedTask};

@@ -18,11 +18,10 @@ pub(crate) mod transfer;
 
 use std::{collections::BTreeSet, mem, sync::Arc};
 
-use skiff_core::{Change, Membership, Node, NodeId, Raft};
+use skiff_core::{Membership, Node, NodeId, Raft};
 
 use crate::{
-    context::Context, event::Event, level::SECRET, local::Local, peers::addresses,
-    requests::validation::raise_feature_level, status::Waiting, types::LinkId,
+    context::Context, event::Event, local::Local, peers::addresses, status::Waiting, types::LinkId,
 };
 
 /// The memberships last seen in the core, kept to detect changes.
@@ -82,28 +81,6 @@ fn emit_changes(before: &Membership, after: &Membership, local: &mut Local) {
     }
     for node in before.members().filter(|id| !after.contains(*id)) {
         local.emit(Event::MemberLeft { name: info(before, node).name, node });
-    }
-}
-
-/// On the leader, records one member's new address or version in the membership. Once all are
-/// recorded, it raises the feature level to that of the secret, which the core then appends.
-pub(crate) fn record_member_updates(raft: &mut Raft, cx: &Context) {
-    let local = &cx.local;
-    let peers = cx.links().peers().map(|(_, peer)| peer).filter(|peer| peer.is_member());
-    let peers = peers.map(|peer| (peer.node, &peer.hello.address, peer.hello.feature_level));
-    let me = (local.id(), &local.settings.address, local.settings.feature_level);
-    // The core makes one membership change at a time. Later calls record the other members.
-    let update = peers.chain([me]).filter(|_| raft.is_leader()).find_map(|(id, address, level)| {
-        let known = raft.membership().nodes.get(&id)?;
-        let address = if address.is_empty() { &known.address } else { address };
-        let node = Node { name: known.name.clone(), address: address.clone(), level };
-        let node = node.with_machine_version(cx.peers.machine_version(id, known, local));
-        (node != *known).then_some(Change::Renew { id, node })
-    });
-    if let Some(change) = update {
-        local.propose_change(raft, change);
-    } else if raft.is_leader() && raft.membership().level < SECRET {
-        raise_feature_level(SECRET, raft, local);
     }
 }
 

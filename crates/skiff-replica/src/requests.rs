@@ -13,7 +13,6 @@
 //! response can therefore race without the caller getting both.
 
 mod deadlines;
-pub(crate) mod fields;
 mod forwarding;
 mod order;
 mod outcome;

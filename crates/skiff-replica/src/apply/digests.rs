@@ -161,7 +161,7 @@ impl Digests {
         self.agreed.is_some_and(|known| known.index >= index)
     }
 
-    /// Visits the entries in order, so that a peer is judged by the newest one with both digests.
+    /// Visits the entries in order, so that the newest one with both digests decides for a peer.
     fn find_disputes(&self, me: Me) -> BTreeMap<NodeId, Index> {
         let mut disputes = BTreeMap::new();
         for own in self.own.iter().filter(|own| !self.has_agreed_at(own.index)) {

@@ -11,12 +11,12 @@
 
 use skiff_core::{Instant, Payload, Raft, Term, Token};
 
-use super::Member;
+use super::{Member, fields::awaits_own_version};
 use crate::{
     context::Context,
     level::{ENVIRONMENT, REJECTIONS},
     local::MILLISECOND,
-    requests::{fields::awaits_own_version, validation::raise_feature_level},
+    requests::validation::raise_feature_level,
     sessions::Environment,
 };
 

@@ -19,7 +19,7 @@ use crate::{
     error::CommandError,
     event::Event,
     local::{Local, MILLISECOND},
-    requests::{fields, validation},
+    requests::validation,
     sessions::Proposal,
 };
 
@@ -169,7 +169,7 @@ impl Timer {
             self.report(CommandError::from(refused).to_string(), &mut cx.local);
             return false;
         } else if validation::awaits_feature_level(&proposal, raft, &cx.local)
-            || fields::awaits_own_version(raft, cx)
+            || super::fields::awaits_own_version(raft, cx)
         {
             return false;
         }

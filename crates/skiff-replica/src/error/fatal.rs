@@ -8,6 +8,11 @@ use crate::types::{MachineError, MachineErrorKind};
 
 use super::storage::NotMended;
 
+/// A clause for the messages about divergence.
+pub const USUAL_CAUSES: &str = "the usual causes are an `apply` that depends on the clock, the \
+    time zone, random numbers or the order of a hash map; a program that was changed without a \
+    higher version; and data of one node in the state, which needs a `digest` that omits it";
+
 /// Why a replica cannot start from its persistent state.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -223,7 +228,7 @@ pub enum ReplicaError {
             Some(agreed) => format!("the states last matched at index {agreed}"),
             None => "no earlier match is known".to_owned(),
         },
-        causes = crate::USUAL_CAUSES
+        causes = USUAL_CAUSES
     )]
     Differs {
         /// The last index at which the states matched, if they were compared since startup.

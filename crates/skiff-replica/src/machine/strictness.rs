@@ -4,7 +4,7 @@
 //! program removes fields on purpose, and declares new ones with `required_version`. A snapshot
 //! records its writer's version. A command does not, so the membership at its entry stands in: the
 //! command is *strict* if every member is recorded with the reader's version. The leader
-//! [keeps](crate::requests::fields) that record true for the commands that it appends.
+//! [keeps](crate::apply::fields) that record true for the commands that it appends.
 //!
 //! Below feature level 8, nothing is strict, so the data of earlier releases keeps its meaning.
 
@@ -16,7 +16,10 @@ use super::{
     Encoded, StateMachine,
     codec::{self, Decoded},
 };
-use crate::{level::STRICT_FIELDS, types::Malformed};
+use crate::types::Malformed;
+
+/// From this feature level in use on, stored data with a field that the program would drop is refused.
+const STRICT_FIELDS: u32 = 8;
 
 /// The state machine version for which the commands under this membership are strict, if any.
 pub(crate) fn strict_version(members: &Membership) -> Option<u32> {

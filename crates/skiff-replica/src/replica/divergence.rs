@@ -5,8 +5,8 @@ use skiff_transport::Results;
 
 use super::{Replica, phase::Phase};
 use crate::{
-    comparison::{Comparison, USUAL_CAUSES},
-    error::Refused,
+    comparison::Comparison,
+    error::{Refused, USUAL_CAUSES},
     machine::MigrationOutcome,
 };
 

@@ -24,10 +24,11 @@ use skiff_transport::{Admission, Body, Genesis, Offer, Signal};
 
 use super::{Replica, phase::Phase};
 use crate::{
+    apply::records,
     bootstrap::duplicates,
     error::{Refused, ReplicaError},
     event::{Event, Refusal},
-    membership::{self, admission, changes, removal, replacement},
+    membership::{admission, changes, removal, replacement},
     peers::{MISNAMED, Peer, Received, Verdict, addresses, verify_hello},
     sleep::Point,
     types::LinkId,
@@ -600,7 +601,7 @@ impl Replica {
     /// The periodic work that recurs in each hello interval, and precedes sleep.
     pub(super) fn periodic_work(&mut self) {
         let hints = self.phase.member().map(|member| {
-            membership::record_member_updates(&mut member.raft, &self.cx);
+            records::record_member_updates(&mut member.raft, &self.cx);
             addresses::hinted(&member.raft, self.cx.links(), &self.cx.local)
         });
         // A hint is the address at which a peer reaches a member that this node cannot reach.

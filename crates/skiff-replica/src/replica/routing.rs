@@ -21,13 +21,14 @@ use skiff_transport::{Answer, Ask, Consistency, Envelope, Request};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
+    apply::fields,
     commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
     local::SECOND,
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
-    requests::{Operation, Path, Stage, fields, validation},
+    requests::{Operation, Path, Stage, validation},
     sessions::{HoldChange, Proposal},
     types::{LinkId, is_remote},
 };

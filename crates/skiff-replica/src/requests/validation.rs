@@ -12,7 +12,6 @@ use crate::{
     local::Local,
     log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
-    requests::fields,
     sessions::Proposal,
     status::RefusalCause,
     types::is_remote,
@@ -47,16 +46,13 @@ pub(crate) fn check_payload(
 }
 
 /// The size of the entries for local commands. `None` if there are none, or if one is expired, does
-/// not decode whole, or needs a newer member, feature level or record of the versions.
+/// not decode whole, or needs a newer member or feature level.
 pub(crate) fn check_run(
     commands: &[LocalCommand],
     raft: &Raft,
     peers: &Peers,
     local: &Local,
 ) -> Option<usize> {
-    if fields::is_leader_misrecorded(raft, local) {
-        return None;
-    }
     let oldest = oldest_state_machine(raft.membership(), peers, local);
     let has_extended = raft.membership().level >= EXTENDED_ENCODING;
     let has_flags = local.settings.version_flags != 0;

@@ -1,5 +1,7 @@
 //! A feed hold keeps its items until the space ends, and its consumer can then free that space.
 
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
 use std::path::Path;
 
 use futures_util::future::join_all;

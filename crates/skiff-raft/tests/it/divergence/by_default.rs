@@ -127,7 +127,7 @@ async fn without_a_majority_only_the_leaders_state_is_read() {
             for consistency in [Consistency::Linearizable, Consistency::Local] {
                 sleep(Duration::from_millis(100)).await;
                 match node.read(consistency, |diary| diary.days[0]).await {
-                    Ok(day) => assert_eq!([member, day as usize], [leader; 2]),
+                    Ok(day) => assert_eq!([member as u64, day], [leader as u64; 2]),
                     Err(error) => {
                         assert_ne!(member, leader);
                         assert_eq!(error.code(), "EDIVERGED");

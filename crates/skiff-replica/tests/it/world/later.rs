@@ -39,7 +39,7 @@ fn with_unknown_fields(message: &[u8]) -> Bytes {
         };
         let (content, rest) = from.split_at(skip);
         if key & 7 == 2 && key >> 3 >= BODIES {
-            let unknown = if key >> 3 == HELLO { UNKNOWN_IN_HELLO } else { UNKNOWN - 1 };
+            let unknown = if key >> 3 == HELLO { UNKNOWN_IN_HELLO } else { UNKNOWN };
             let mut body = BytesMut::from(content);
             put_field(&mut body, unknown, b"later");
             put_field(&mut out, key >> 3, &body);

@@ -105,6 +105,10 @@ pub(super) fn check_lease_read(
         }
         // The node stops, or the deadline passed during a pause.
         Err(Refused::Stopped { .. } | Refused::Timeout { .. } | Refused::NotLeader { .. }) => true,
+        // A node that differs from the leader refuses every read.
+        Err(Refused::Other(refusal)) if refusal.code == "EDIVERGED" => {
+            cluster.cx.plan.has_fault(|fault| matches!(fault, crate::plan::Fault::Slip { .. }))
+        }
         _ => has_leases,
     };
     cluster.cx.require("reads", is_expected, || {

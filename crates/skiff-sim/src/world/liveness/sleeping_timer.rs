@@ -121,14 +121,10 @@ mod tests {
             cluster.run_for(600 * SECOND)?;
             assert_eq!(cluster.lab.traffic.all, messages, "the idle group has sent messages");
 
-            // The comparison was due all along. At the first wake-up the leader finds that its state
-            // machine has a digest. At the second it raises the feature level, and appends the
-            // digest entry.
-            for _ in 0..2 {
-                cluster.request(leader, &command)?;
-                cluster.run_for(SECOND)?;
-            }
-            assert_eq!(cluster.raft(leader)?.last().index.0, last.0 + 4);
+            // The comparison was due all along, so the digest entry follows the next command.
+            cluster.request(leader, &command)?;
+            cluster.run_for(SECOND)?;
+            assert_eq!(cluster.raft(leader)?.last().index.0, last.0 + 2);
             Ok(())
         };
         lab_cluster::run(&plan, check).unwrap();

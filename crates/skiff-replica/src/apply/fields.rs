@@ -11,13 +11,13 @@
 use bytes::Bytes;
 use skiff_core::{Node, NodeId, Raft};
 
+use super::records::record_member_updates;
 use crate::{
     context::Context,
     error::{Outcome, Refused},
     level::SECRET,
     local::Local,
     machine::strict_version,
-    membership::record_member_updates,
 };
 
 pub(crate) enum Verdict {
