@@ -5,11 +5,11 @@ use skiff_transport::{Envelope, wire};
 
 /// Fields from this number onwards are alternative bodies, and an unknown body is rejected.
 const BODIES: u64 = 16;
-/// The field number of the hello body, which itself contains no alternatives.
-const HELLO: u64 = 16;
+/// The field numbers of the hello and the profile, which contain no alternatives themselves.
+const PLAIN_BODIES: [u64; 2] = [16, 28];
 /// Field numbers that the schema does not use.
 const UNKNOWN: u64 = 15;
-const UNKNOWN_IN_HELLO: u64 = 9_999;
+const UNKNOWN_IN_PLAIN: u64 = 9_999;
 
 /// The envelope that a node reads if a later release has sent this one.
 pub(crate) fn from_later_release(envelope: &Envelope) -> Envelope {
@@ -39,7 +39,8 @@ fn with_unknown_fields(message: &[u8]) -> Bytes {
         };
         let (content, rest) = from.split_at(skip);
         if key & 7 == 2 && key >> 3 >= BODIES {
-            let unknown = if key >> 3 == HELLO { UNKNOWN_IN_HELLO } else { UNKNOWN };
+            let unknown =
+                if PLAIN_BODIES.contains(&(key >> 3)) { UNKNOWN_IN_PLAIN } else { UNKNOWN - 1 };
             let mut body = BytesMut::from(content);
             put_field(&mut body, unknown, b"later");
             put_field(&mut out, key >> 3, &body);
