@@ -1,6 +1,7 @@
 //! The end of a run, after all faults and procedures.
 //!
-//! 1. Every group must serve every client, and every call of the plan must return.
+//! 1. Every group must serve every client, and every call of the plan must return. If a flood has
+//!    filled a volume behind a feed hold, the consumer catches up first.
 //! 2. Every replica must be ready, have the group's state and deliver the held feed. Timers must
 //!    fire, one leader task must run, and space must have returned.
 //! 3. All servers lose power or stop, and start again. The clients read all keys once more.
@@ -71,7 +72,13 @@ async fn serve_clients(
         completed.error.map_or(Ok(()), |error| Err(error.to_string()))
     };
     for client in clients {
-        let attempt = || async { client.program.run(read_and_write).await.expect("it never ends") };
+        let attempt = || async {
+            let served = client.program.run(read_and_write).await.expect("it never ends");
+            if served.is_err() && world.plan.has_flood() {
+                advance_holds(world).await;
+            }
+            served
+        };
         persist_within(
             SERVES_WITHIN + wait_for_checkpoint(&world.plan),
             &format!("serve {} from group {}", client.name, group.id),
@@ -79,6 +86,40 @@ async fn serve_clients(
         )
         .await;
     }
+}
+
+/// Does what the error `ENOSPC` asks for. On a host, any group's hold takes space.
+async fn advance_holds(world: &'static World) {
+    for group in world.groups.values() {
+        let advance = move |program: Arc<ServerProgram>| async move {
+            let replica = program.replica(group.id).ok_or("its node is down")?;
+            match &replica.node {
+                AnyNode::Memory(node) => advance_hold(&program, node, &replica.instance).await,
+                AnyNode::Redb(node) => advance_hold(&program, node, &replica.instance).await,
+                AnyNode::Etcd(_) => Ok(()),
+            }
+        };
+        for server in group.servers().into_iter().map(|index| &world.servers[index]) {
+            let _is_retried = on_server(server, advance).await;
+        }
+    }
+}
+
+async fn advance_hold<M: KvMachine>(
+    program: &ServerProgram,
+    node: &Node<M>,
+    instance: &Instance,
+) -> Result<(), String> {
+    let status = node.status().await;
+    let is_full = status.conditions.iter().any(|condition| condition.code == "disk-full");
+    if !is_full || status.feed_holds.iter().all(|hold| hold.name != feed::HOLD) {
+        return Ok(());
+    }
+    // A consumer of the plan may still be reading from the old cursor.
+    wait_for_calls(program.world).await;
+    let cursor = node.cursor();
+    check_held_feed(program, node, instance).await?;
+    node.hold_feed(feed::HOLD, cursor).await.map_err(|error| error.to_string())
 }
 
 /// After floods, the space that redb's next checkpoint may need can exceed the free space. The node

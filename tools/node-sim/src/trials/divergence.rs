@@ -22,7 +22,8 @@ use crate::{
 const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn of_rejections(site: Site) {
-    plant(site, ComparisonSubject::Rejections).await;
+    catch_up(site).await;
+    plant(site, ComparisonSubject::Rejections);
     // No further command follows, so a group falls asleep.
     site.put(DISPUTED_KEY, 4).await;
     sleep(REPORTED_WITHIN).await;
@@ -34,11 +35,13 @@ pub(super) async fn of_rejections(site: Site) {
 }
 
 pub(super) async fn of_digests(site: Site) {
-    plant(site, ComparisonSubject::State).await;
+    catch_up(site).await;
     // The stop of a host would concern its other groups too.
     let is_standalone = site.world.plan.topology == Topology::Nodes;
     if is_standalone && site.world.plan.voters == 3 && site.members().len() == 3 {
         without_a_majority(site).await;
+    } else {
+        plant(site, ComparisonSubject::State);
     }
     let attempt = || async {
         // A sleeping group is not compared.
@@ -52,8 +55,9 @@ pub(super) async fn of_digests(site: Site) {
 async fn without_a_majority(site: Site) {
     let mut others = site.members();
     others.retain(|member| member.server.index != site.server.index);
-    let [other, absent] = others[..] else { return };
+    let [other, absent] = others[..] else { unreachable!("the group has three members") };
     hold(absent.server).await;
+    plant(site, ComparisonSubject::State);
     let is_undecided = || async {
         let _may_fail = site.try_write(100).await;
         let all = lock(&site.group.instance().divergence_reports).clone().unwrap_or_default();
@@ -78,11 +82,14 @@ async fn without_a_majority(site: Site) {
     release(absent.server);
 }
 
-async fn plant(site: Site, subject: ComparisonSubject) {
-    // A member that lags could install the diverged member's snapshot, and so give it a majority.
+/// A member that lags could install the diverged member's snapshot, and so give it a majority.
+async fn catch_up(site: Site) {
     for member in site.members() {
         member.cursor().await;
     }
+}
+
+fn plant(site: Site, subject: ComparisonSubject) {
     // This excuses the replica's stop.
     lock(&site.server.state).has_lost_files = true;
     site.group.instance().plant_divergence(site.server.index, subject);
