@@ -142,7 +142,7 @@ impl Sessions {
     }
 
     /// Applies the secret entry at `index`, which has no effect unless it is the first.
-    pub(crate) fn offer_secret(&mut self, index: Index, secret: Secret) {
+    pub fn offer_secret(&mut self, index: Index, secret: Secret) {
         self.secret.get_or_insert(ClusterSecret { since: index, secret });
     }
 

@@ -315,17 +315,21 @@ impl Replica {
             }
             return self.refuse_command(token, proposal, refused);
         }
+        // This never returns: `route` calls only for a member, and nothing above changes the phase.
+        let Some(member) = self.phase.member() else { return };
+        // The environment entry waits for the same record, so this must come first.
+        let awaits_record = fields::awaits_own_version(&mut member.raft, &self.cx);
         // If the state machine needs the leader's wall clock, the leader writes that in an
         // environment entry, which must precede the first command of its term.
         self.write_environment();
-        // This never returns: `route` calls only for a member, and nothing above changes the phase.
         let Some(member) = self.phase.member() else { return };
         let cx = &mut self.cx;
         // Only a leader waits here: until it has raised the feature level that the command needs,
         // or until it has applied the entries of earlier terms and so knows how much of its storage
         // quota is used. `awaits_feature_level` itself proposes the new level, once all members
         // support it.
-        let must_wait = validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
+        let must_wait = awaits_record
+            || validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
             || validation::awaits_quota_usage(&member.raft, &cx.local);
         // This follows any raise of the feature level, which may make the command strict.
         let verdict =

@@ -124,7 +124,14 @@ impl Holds {
     }
 
     /// Checks a node's compaction after an event. `is_exempt` if its disk may have lost entries.
-    pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, is_exempt: bool) -> Verdict {
+    /// A node that `may_be_full` also follows the holds of entries that only its peers have.
+    pub(crate) fn observe(
+        &mut self,
+        raft: &Raft,
+        applied: Index,
+        is_exempt: bool,
+        may_be_full: bool,
+    ) -> Verdict {
         let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {
             return Ok(());
@@ -142,10 +149,8 @@ impl Holds {
         }
         // The compaction may have happened at any point of the event.
         let first = self.lowest.range(..=from).next_back().map_or(NONE, |(_, hold)| *hold);
-        let hold = self
-            .lowest
-            .range(from..=node.applied.max(before_crash))
-            .fold(first, |most, (_, hold)| most.max(*hold));
+        let last = if may_be_full { NONE } else { node.applied.max(before_crash) };
+        let hold = self.lowest.range(from..=last).fold(first, |most, (_, hold)| most.max(*hold));
         must(base <= hold, || format!("the log was compacted to {base}, past a hold at {hold}"))
     }
 }

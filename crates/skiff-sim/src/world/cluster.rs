@@ -152,8 +152,9 @@ impl<'w> Cluster<'w> {
         let instance = replica.identity().instance.unwrap_or_default();
         // A corrupt log may have lost the hold's entry.
         let is_exempt = cx.plan.mode != Mode::Crash;
+        let applied = node.applied().unwrap_or_default();
         let verdict =
-            cx.checkers.holds.observe(raft, node.applied().unwrap_or_default(), is_exempt);
+            cx.checkers.holds.observe(raft, applied, is_exempt, node.may_have_been_full());
         cx.checkers.strict("holds", verdict)?;
         let verdict = cx.checkers.holds.promotes(raft, node.applied().unwrap_or_default());
         cx.checkers.strict("holds", verdict)?;

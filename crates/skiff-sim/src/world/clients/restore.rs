@@ -1,7 +1,7 @@
 //! Restores a backup as a new single-node cluster, which must hold its state and serve a command.
 
 use skiff_replica::{
-    Index, Input, InstanceId, Instant, Job, LocalRequest, Term, Token,
+    Index, Input, InstanceId, Instant, Job, LocalRequest, Sessions, Term, Token,
     core::{NodeId, Raft},
     fencing::jump,
     storage::{Opening, SnapshotSource},
@@ -25,6 +25,22 @@ use crate::{
 /// The maximum number of wake-ups before the restored node must serve.
 const WAKEUPS_MAX: u32 = 50;
 const TOKEN: Token = Token(1);
+
+/// The backup's `content`, with what the restored node may have added to its session `table`.
+fn expected_state(table: &Sessions, index: Index, mut content: &[u8]) -> Fallible<Vec<u8>> {
+    // The genesis snapshot has no session table. The node's may have a record of rejections.
+    if index == Index(1) {
+        let is_unused = table.is_empty() && table.feed_holds().is_empty();
+        let head = if is_unused { table.head() } else { Default::default() };
+        return Ok([&head[..], content].concat());
+    }
+    // A backup from below feature level 8 gets a secret. Any other keeps its own.
+    let mut saved = Sessions::read_head(&mut content).map_err(|error| error.to_string())?;
+    if let Some(added) = table.secret() {
+        saved.offer_secret(added.since, added.secret);
+    }
+    Ok([&saved.head()[..], content].concat())
+}
 
 /// Restores `backup`, and runs the node until it leads. Its state must then equal `content`, and it
 /// must apply a command.
@@ -50,11 +66,7 @@ pub(super) fn check(
         let applied = node.machine().applier().applied();
         let is_ready = node.replica().raft().is_some_and(Raft::is_leader) && applied >= index;
         if let Some(call) = command.take_if(|_| is_ready).map(LocalRequest::Command) {
-            // The genesis snapshot has no session table. The node's may have a record of rejections.
-            let table = node.machine().applier().sessions();
-            let is_unused = table.is_empty() && table.feed_holds().is_empty();
-            let sessions = (index == Index(1) && is_unused).then(|| table.head());
-            let expected = [&sessions.unwrap_or_default()[..], content].concat();
+            let expected = expected_state(node.machine().applier().sessions(), index, content)?;
             let state = node.machine().snapshot(applied)?;
             must(is_same_content(&state, &expected), || {
                 format!("the state ({} bytes) differs from it ({})", state.len(), expected.len())

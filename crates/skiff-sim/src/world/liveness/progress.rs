@@ -5,11 +5,11 @@
 //! starts again. If every disk permanently takes over a third of an election timeout per write, no
 //! voter is fit, and the leader must stay whatever its priority.
 
-use skiff_replica::{Index, LocalRequest, Standing};
+use skiff_replica::{Index, LocalRequest, MIN_PEER_LEVEL, Standing};
 
 use super::conditions::{Conditions, Subject};
 use crate::{
-    plan::{Mode, PermanentFault, Request, SECOND},
+    plan::{Feature, Mode, PermanentFault, Request, SECOND},
     world::{
         clients::{ADMIN_TIMEOUT, State},
         cluster::Cluster,
@@ -242,7 +242,12 @@ fn unsettled_membership(cluster: &Cluster<'_>, leader: usize) -> Option<&'static
     if cluster.has_wiped_member() && !outside.clone().all(|node| node.is(Standing::Removed)) {
         return Some("a wiped node has not rejoined");
     }
+    // The removal of the last older node raises the level in use. The members then refuse that
+    // node's connections, and it reports the refusal instead.
+    let level = cluster.raft(leader).map_or(0, |raft| raft.membership().level);
+    let refuses_first_program = cluster.cx.plan.has(Feature::Upgrade) && level > MIN_PEER_LEVEL;
     outside
+        .filter(|node| !refuses_first_program || node.history().starts > 1)
         .filter_map(|node| node.raft())
         .any(|raft| raft.memberships_from(Index::ZERO).any(|members| members.contains(raft.id())))
         .then_some("a removed node has not learned of its removal")
