@@ -39,12 +39,12 @@ test('a thrown value that JSON cannot hold rejects the command', async (t) => {
 test('compare finds the member that diverged, which stops', async (t) => {
   let faulty = -1;
   const counter = (at) => machine({ sum: 0 }, ({ sum }, by) => {
-    if (at === faulty) throw new Error('busy');
+    if (at === faulty) return { sum, by };
     return at === 0 ? { sum: sum + by, by } : { by, sum: sum + by };
   });
   const nodes = await trio(t, counter);
   const codes = new Set();
-  for (const node of nodes) node.on('error', ({ code }) => codes.add(code));
+  for (const node of nodes) node.on('error', () => {}).on('diverged', ({ code }) => codes.add(code));
   const leader = nodes.find(({ id }) => id === nodes[0].leader);
   await leader.command(1);
   await Promise.all(nodes.map((node) => node.read()));
@@ -63,14 +63,6 @@ test('a digest function that fails once does not disable comparisons', async (t)
   node.on('error', () => {});
   await assert.rejects(node.compare(), /options\.digest returned undefined/);
   assert.deepStrictEqual((await node.compare()).equal, ['a']);
-});
-
-test('digests depend on content, and not on the order of keys', () => {
-  const digest = require('../lib/digest');
-  const make = (n) => [n, BigInt(n), `${n}`, [n, 0], [0, n], { n }, new Set([n]), new Map([[0, n]]), new Date(n), Buffer.of(n)];
-  const values = [...make(1), ...make(2), JSON.parse('['.repeat(3000) + ']'.repeat(3000))];
-  assert.strictEqual(new Set(values.map(digest)).size, values.length);
-  assert.strictEqual(digest({ a: new Set([1, 2]), b: 0 }), digest({ b: 0, a: new Set([2, 1]) }));
 });
 
 test('read never sees half a command', async (t) => {

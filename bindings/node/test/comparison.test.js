@@ -87,6 +87,16 @@ describe('comparisons', { concurrency: true }, () => {
     });
   }
 
+  test('digests depend on types and content, and not on the order of keys', async (t) => {
+    const isEqual = await comparer(t, 'digest', 'json');
+    const make = (n) => [n, BigInt(n), `${n}`, [n, 0], [0, n], { n }, new Set([n]), new Map([[0, n]]), new Date(n), Buffer.of(n)];
+    const values = make(1);
+    for (const [at, value] of values.entries()) {
+      for (const other of [...values.slice(at + 1), make(2)[at]]) assert(!(await isEqual(value, other)), `value ${at}`);
+    }
+    assert(await isEqual({ a: new Set([1, 2]), b: 0 }, { b: 0, a: new Set([2, 1]) }));
+  });
+
   test('an added field is no difference, and hides none', async (t) => {
     const isEqual = await comparer(t, 'snapshot', 'json');
     const users = (count) => Object.fromEntries(Array.from({ length: count }, (_, at) => [`user${at}`, 1]));

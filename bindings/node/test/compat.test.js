@@ -127,7 +127,7 @@ const declaredIn = (file) => {
 };
 
 // The changelog names the successor of each. Empty the list when a release is recorded.
-const REMOVED_NAMES = ['.Node.Loose', '.Node.LooseStatus', '.Node.LooseStatus.members', '.Node.LooseStatus.peers'];
+const REMOVED_NAMES = ['.Node.Options.stopOnDivergence', '.Node.Loose', '.Node.LooseStatus', '.Node.LooseStatus.members', '.Node.LooseStatus.peers'];
 
 test('every method, option, field and event of the newest release is still declared, or listed as removed', () => {
   const current = declaredIn(path.join(__dirname, '../index.d.ts'));

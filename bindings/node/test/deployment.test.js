@@ -145,18 +145,14 @@ for (const [leader, age] of [['a', 'new'], ['c', 'old']]) {
       assert.match(message, /^c diverged from a, b (at|between) index \d+.*options\.requiredVersion/);
       await eventually(async () => (await nodes[id].status()).conditions.some(({ code }) => code === 'replica-diverged'));
     };
-    for (const id of IDS) await expectReport(id);
+    for (const id of ['a', 'b']) await expectReport(id);
+    await assert.rejects(nodes.c.stopped(), { message: /diverged from a majority/ });
 
-    // The snapshot makes the loss permanent, so the upgrade must not end the report.
-    await nodes.c.snapshot();
-    reports.length = 0;
-    await cluster.restart('c', unversioned);
-    await expectReport('c');
-    assert.deepStrictEqual(await cluster.stateOf('c'), [['ann', { paid: 10, refunded: 0 }]]);
-    assert.deepStrictEqual(cluster.errors, []);
+    // An upgrade alone must not bring the member back.
+    await assert.rejects(cluster.launch('c', unversioned).ready(), { code: 'EDAMAGED' });
 
     // The remedy that the report gives.
-    await nodes.c.leave();
+    await retried(() => client.remove('c'));
     await cluster.restart('c', () => ({ ...unversioned(), rejoin: true }));
     assert.deepStrictEqual(await cluster.stateOf('c'), [['ann', { paid: 10, refunded: 3 }]]);
     for (const id of IDS) await eventually(async () => (await nodes[id].status()).divergence === null);

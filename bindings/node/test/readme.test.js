@@ -20,7 +20,8 @@ const examplesOf = (file) => [...read(file).matchAll(/^```(?:js|ts)\n(.*?)^```/g
 // The names that the 2014 example, and the fragments in the reference, leave to the reader.
 const PROVIDERS = `declare var transport: import('skiff-raft').Transport, persistence: import('skiff-raft').Persistence, peer: string;`;
 const FRAGMENT = `import { Node } from 'skiff-raft';
-  declare const node: Node, db: { run(command: unknown): Promise<void> }, peers: string[], listen: string;
+  declare const node: Node, peers: string[], listen: string;
+  declare const db: { run(command: unknown): Promise<void>; beginRead(): { checksum(): Promise<string>; close(): void } };
   declare const ca: string, newCa: string, cert: string, key: string, crl: string;
   declare const apply: () => void, snapshot: () => unknown, restore: () => void;`;
 
