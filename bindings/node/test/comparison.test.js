@@ -94,6 +94,7 @@ describe('comparisons', { concurrency: true }, () => {
     for (const [at, value] of values.entries()) {
       for (const other of [...values.slice(at + 1), make(2)[at]]) assert(!(await isEqual(value, other)), `value ${at}`);
     }
+    assert(!(await isEqual({ value: 1 }, { value: 1, surcharge: 5 })));
     assert(await isEqual({ a: new Set([1, 2]), b: 0 }, { b: 0, a: new Set([2, 1]) }));
   });
 

@@ -19,6 +19,8 @@ struct Open<'t> {
     path: FieldPath,
     is_object: bool,
     is_ordered: bool,
+    /// Whether a key may be a field that other members lack.
+    has_fields: bool,
     /// In an object, the key whose value comes next.
     key: Option<&'t [u8]>,
 }
@@ -26,7 +28,7 @@ struct Open<'t> {
 impl Open<'_> {
     /// The name of the field that comes next. Any other key is data, such as a date or a number.
     fn field_name(&self) -> Option<ValueHash> {
-        self.key.filter(|key| is_identifier(key)).map(token_hash)
+        self.key.filter(|key| self.has_fields && is_identifier(key)).map(token_hash)
     }
 
     fn path_of_next(&self) -> FieldPath {
@@ -49,8 +51,9 @@ impl Open<'_> {
 
 pub(crate) fn digest(text: &str, source: DigestSource) -> Result<StateDigest, MachineError> {
     let invalid = || MachineError::new("the state is not valid JSON text");
-    // A snapshot's array may list the entries of a Map, in the order of their insertion.
-    let has_ordered_arrays = source == DigestSource::JsDigest;
+    // The program has chosen what its `digest` covers. A snapshot may gain fields in a deployment,
+    // and its arrays may list the entries of a Map, in the order of their insertion.
+    let is_exact = source == DigestSource::JsDigest;
     let mut builder = DigestBuilder::new(source);
     let mut current = Open::default();
     let mut parents = Vec::new();
@@ -63,7 +66,8 @@ pub(crate) fn digest(text: &str, source: DigestSource) -> Result<StateDigest, Ma
                 let inner = Open {
                     path: current.path_of_next(),
                     is_object: token == b"{",
-                    is_ordered: has_ordered_arrays && current.key != Some(UNORDERED_KEY),
+                    is_ordered: is_exact && current.key != Some(UNORDERED_KEY),
+                    has_fields: !is_exact,
                     ..Open::default()
                 };
                 parents.push(std::mem::replace(&mut current, inner));
