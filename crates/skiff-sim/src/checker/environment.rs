@@ -2,7 +2,7 @@
 //! and with a date that is not before the start of the run.
 
 use skiff_replica::{
-    Environment, Term,
+    Environment, HoldChange, Term,
     core::{Entry, Payload},
 };
 
@@ -31,6 +31,8 @@ impl Environments {
             });
         }
         match &entry.payload {
+            // It runs no command, and may use space that the environment entry may not.
+            Payload::Session(bytes) if HoldChange::decode(bytes).is_some() => Ok(()),
             Payload::Command(_) | Payload::Session(_) if self.are_expected => {
                 must(self.term == entry.term, || {
                     format!("entry {} precedes the environment entry of its term", entry.position())
