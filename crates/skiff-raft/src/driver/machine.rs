@@ -288,7 +288,7 @@ impl MachineLane {
             let (store, snapshots) = storage.snapshots();
             let workers = storage.workers().clone();
             let runs_timers = options.timers;
-            let digests = task::DigestJobs::new(options.command_timeout);
+            let digests = task::DigestJobs::new(options);
             let queries = DeferredQueries::new(options.max_deferred_queries, workers.clone());
             // Weak, like `store`, so that a stuck state machine does not keep the data directory
             // locked. `Teardown` has a strong reference.

@@ -2,7 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
     time::Duration,
 };
 
@@ -186,6 +190,66 @@ async fn the_order_of_a_hash_set_never_gives_two_results_for_long() {
         winners.extend(node.read(Consistency::Linearizable, |it| it.winner).await);
     }
     assert_eq!(winners.len(), 1);
+}
+
+/// Stands for a large state: once it has data, a restore and a clone each take a while.
+#[derive(Default, Serialize, Deserialize)]
+struct Archive {
+    is_filled: bool,
+    #[serde(skip)]
+    slow_clones: Arc<AtomicUsize>,
+}
+
+impl Archive {
+    const COMMAND_TIMEOUT: Duration = Duration::from_millis(150);
+}
+
+impl Clone for Archive {
+    fn clone(&self) -> Self {
+        if self.is_filled {
+            self.slow_clones.fetch_add(1, Ordering::Relaxed);
+            thread::sleep(Self::COMMAND_TIMEOUT);
+        }
+        Self { is_filled: self.is_filled, slow_clones: Arc::clone(&self.slow_clones) }
+    }
+}
+
+impl StateMachine for Archive {
+    type Command = u64;
+    type Response = ();
+
+    fn apply(&mut self, _: u64, _: At) {
+        self.is_filled = true;
+    }
+
+    fn keep_local(&mut self, previous: Self) {
+        self.slow_clones = previous.slow_clones;
+        if self.is_filled {
+            thread::sleep(Self::COMMAND_TIMEOUT);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_state_pauses_no_command_after_a_restart() {
+    let cluster = Cluster::default();
+    let [a, _b, c] = cluster.start_all([(); 3].map(|()| Archive::default())).await;
+    send(&c, 1).await;
+    soon("the command", c.read(Consistency::Linearizable, |_| ())).await.unwrap();
+    c.snapshot().await.unwrap();
+    c.stop().await.unwrap();
+
+    let archive = Archive::default();
+    let slow_clones = Arc::clone(&archive.slow_clones);
+    let builder = cluster.builder(2, archive).command_timeout(Archive::COMMAND_TIMEOUT);
+    let c = builder.start().await.unwrap();
+    soon("the replay", c.replayed()).await.unwrap();
+    let before_serving = slow_clones.load(Ordering::Relaxed);
+    send(&a, 1).await;
+    let applied = a.applied().0;
+    sleep(6 * FOUND_WITHIN).await;
+    assert_agrees(&a, applied).await;
+    assert_eq!(slow_clones.load(Ordering::Relaxed), before_serving);
 }
 
 /// Declares a program, with the fields that a deployment adds to each kind of record.

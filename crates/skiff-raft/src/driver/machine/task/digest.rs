@@ -3,6 +3,9 @@
 //! Commands wait while the state machine hashes itself, or captures a view of its state. That
 //! *pause* must not make them time out, unless a caller has requested the comparison. A state
 //! machine that cannot keep the pause short therefore takes part only in requested comparisons.
+//!
+//! Only a capture shows how long the pause is. A node whose state took long to restore therefore
+//! *rehearses* one as a part of that restore, so that no command waits for the measurement.
 
 use std::{
     sync::Arc,
@@ -13,6 +16,7 @@ use skiff_replica::{Index, Input, MachineError, StartedDigest};
 use tokio::task::JoinHandle;
 
 use super::MachineTask;
+use crate::Options;
 
 /// A pause may take this share of the command timeout.
 const TIMEOUT_DIVISOR: u32 = 3;
@@ -20,6 +24,8 @@ const TIMEOUT_DIVISOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct DigestJobs {
+    /// Whether this node takes part in comparisons that nobody has requested.
+    is_automatic: bool,
     max_pause: Duration,
     /// The sum of the pauses of at least `max_pause` since the last shorter one.
     long_pauses: Duration,
@@ -28,9 +34,13 @@ pub(crate) struct DigestJobs {
 }
 
 impl DigestJobs {
-    pub(crate) fn new(command_timeout: Duration) -> Self {
-        let max_pause = PAUSE_MAX.min(command_timeout / TIMEOUT_DIVISOR);
-        Self { max_pause, long_pauses: Duration::ZERO, latest: None }
+    pub(crate) fn new(options: &Options) -> Self {
+        Self {
+            is_automatic: options.compare_after_entries.is_some(),
+            max_pause: PAUSE_MAX.min(options.command_timeout / TIMEOUT_DIVISOR),
+            long_pauses: Duration::ZERO,
+            latest: None,
+        }
     }
 
     fn record_pause(&mut self, pause: Duration) {
@@ -61,12 +71,7 @@ impl MachineTask {
             let result = Err(self.digests.refusal());
             return self.mailbox.input(Input::Digested { index, result });
         }
-        let max_pause = (!is_requested).then_some(self.digests.max_pause);
-        let machine = Arc::clone(&self.machine).read_owned().await;
-        let began = Instant::now();
-        let started = blocking(move || machine.start_digest(index, max_pause)).await;
-        self.digests.record_pause(began.elapsed());
-        let job = match started {
+        let job = match self.start_digest(index, is_requested).await {
             Ok(StartedDigest::Deferred(job)) => job,
             Ok(StartedDigest::Computed(digest)) => {
                 return self.mailbox.input(Input::Digested { index, result: Ok(digest) });
@@ -88,6 +93,31 @@ impl MachineTask {
             let result = blocking(move || interrupt.during(job)).await;
             mailbox.input(Input::Digested { index, result: result.map(Some) });
         }));
+    }
+
+    /// Measures the pause for the state at `index`, unless its restore was quick. A capture costs
+    /// about as much as a restore at most, so the first comparison can measure a quick one.
+    pub(super) async fn rehearse_digest(&mut self, index: Index, restore_took: Duration) {
+        let digests = &self.digests;
+        if digests.is_automatic && restore_took >= digests.max_pause && !digests.is_too_slow() {
+            let view = self.start_digest(index, false).await;
+            // Freeing a large view would block this thread, which the driver may share.
+            let _dropped = tokio::task::spawn_blocking(move || drop(view)).await;
+        }
+    }
+
+    /// Runs the part of a digest for which commands wait, and records that pause.
+    async fn start_digest(
+        &mut self,
+        index: Index,
+        is_requested: bool,
+    ) -> Result<StartedDigest, String> {
+        let max_pause = (!is_requested).then_some(self.digests.max_pause);
+        let machine = Arc::clone(&self.machine).read_owned().await;
+        let began = Instant::now();
+        let started = blocking(move || machine.start_digest(index, max_pause)).await;
+        self.digests.record_pause(began.elapsed());
+        started
     }
 }
 

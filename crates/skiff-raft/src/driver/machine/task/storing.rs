@@ -1,6 +1,6 @@
 //! The jobs that store or replace the state: checkpoints, snapshots, restores and the feed's history.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use skiff_replica::{
@@ -46,6 +46,7 @@ impl MachineTask {
         let opened = read_when_possible(open, move || !mailbox.is_closed()).await;
         let interrupt = self.interrupt.clone();
         let (restorer, jobs) = applying_thread::jobs();
+        let began = Instant::now();
         let restored = tokio::task::spawn_blocking(move || {
             let _keeps_the_directory_locked = store;
             let result = opened.map_err(MachineError::new).and_then(|source| {
@@ -64,6 +65,9 @@ impl MachineTask {
                 Err(MachineError::new(format!("restoring the snapshot panicked: {error}")))
             }
         };
+        if result.is_ok() {
+            self.rehearse_digest(position.index, began.elapsed()).await;
+        }
         self.mailbox.input(Input::Restored { result });
     }
 
