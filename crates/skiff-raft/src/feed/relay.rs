@@ -2,7 +2,8 @@
 //!
 //! The relay is a graceful leader task. Each *run* opens the feed at a hold, delivers the items, and
 //! advances the hold behind them, so the next leader's run continues there. A run ends at its first
-//! failure, and the next one starts at the hold again, after a delay.
+//! failure, and the next one starts after a delay. A full disk may keep the hold from advancing, so
+//! the runs of one node also remember what they have delivered.
 //!
 //! Some failures belong to the node: it has a gap in its feed, or its program cannot decode an item.
 //! The relay then transfers leadership to the next voter in the order of their names. If the leader
@@ -12,11 +13,11 @@
 use std::{
     fmt::Display,
     marker::PhantomData,
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
-use skiff_replica::{Encoded, Snapshots};
+use skiff_replica::{Encoded, Index, Snapshots};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
@@ -63,7 +64,8 @@ impl<M: Snapshots> Node<M> {
         E: Display,
     {
         let failures = AtomicU32::new(0);
-        let relay = Relay { node: self, name, deliver, failures, item: PhantomData };
+        let reached = AtomicU64::new(0);
+        let relay = Relay { node: self, name, deliver, failures, reached, item: PhantomData };
         tokio::select! {
             biased;
             _ = self.stopped() => Ok(()),
@@ -78,6 +80,8 @@ struct Relay<'a, M: Snapshots, T, D> {
     deliver: D,
     /// The failures since the last delivery.
     failures: AtomicU32,
+    /// The index up to which this node's earlier runs have delivered.
+    reached: AtomicU64,
     item: PhantomData<fn(T)>,
 }
 
@@ -172,8 +176,10 @@ where
     /// Delivers items until the run is asked to end, or fails.
     async fn run(&self, end: EndSignal) -> Result<(), Failure> {
         let held = self.existing_hold().await?;
-        let mut delivered = held;
+        let reached = Index(self.reached.load(Relaxed));
+        let mut delivered = Cursor::new(held.instance(), held.index().max(reached));
         let result = self.deliver_after(&mut delivered, &end).await;
+        self.reached.store(delivered.index().0, Relaxed);
         // The next run must not repeat what this one has delivered.
         if delivered != held {
             let advanced = self.advance_hold(delivered).await;

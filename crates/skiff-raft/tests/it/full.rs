@@ -24,6 +24,8 @@ struct Gauged(Arc<Gauge>);
 #[derive(Default)]
 struct Gauge {
     free: AtomicU64,
+    log: AtomicU64,
+    segment: AtomicU64,
     /// Makes the free-space check panic, so that the free space is unknown.
     panics: AtomicBool,
     refuses: AtomicBool,
@@ -74,7 +76,9 @@ impl LogReader for Reader {
         self.1.looks.fetch_add(1, Ordering::SeqCst);
         assert!(!self.1.panics.load(Ordering::SeqCst), "nobody knows");
         let free = self.1.free.load(Ordering::SeqCst);
-        Some(DiskSpace { path: "/gauged".into(), free, own: 0, total: 1 << 20, step: 100, log: 0 })
+        let log = self.1.log.load(Ordering::SeqCst);
+        let step = self.1.segment.load(Ordering::SeqCst).max(100);
+        Some(DiskSpace { path: "/gauged".into(), free, own: 0, total: 1 << 20, step, log })
     }
 }
 
@@ -157,13 +161,37 @@ async fn a_relay_goes_on_while_its_advances_are_skipped() {
     assert_eq!(node.feed_holds().await.unwrap(), before);
 
     let delivered = &std::sync::Mutex::new(Vec::new());
+    let has_failed = &AtomicBool::new(false);
     let relay = node.relay("outbox", |_, item: u8| async move {
         tokio::time::sleep(std::time::Duration::from_millis(60)).await;
+        if item == 5 && !has_failed.swap(true, Ordering::SeqCst) {
+            return Err("try again".to_owned());
+        }
         delivered.lock().unwrap().push(item);
-        Ok::<_, String>(())
+        Ok(())
     });
     tokio::time::timeout(std::time::Duration::from_secs(10), relay).await.unwrap_err();
     assert_eq!(*delivered.lock().unwrap(), Vec::from_iter(0..10));
+}
+
+/// A node that has restarted knows only a lower bound of its entries' size, which is zero here.
+#[tokio::test(start_paused = true)]
+async fn a_hold_moves_to_the_end_of_a_log_of_two_segments_on_a_full_disk() {
+    let store = Gauged::default();
+    store.0.free.store(1 << 30, Ordering::SeqCst);
+    store.0.segment.store(16 << 20, Ordering::SeqCst);
+    store.0.log.store(32 << 20, Ordering::SeqCst);
+    let builder = Node::builder().state_machine(Echo).persistence(store.clone());
+    let node = builder.disk_reserve_bytes(800).bootstrap().start().await.unwrap();
+    node.hold_feed("outbox", skiff::Cursor::START).await.unwrap();
+    for item in 0..10 {
+        node.command(item).await.unwrap();
+    }
+    store.0.free.store(0, Ordering::SeqCst);
+    eventually("a full disk", async || node.status().await.disk_full).await;
+    let end = node.cursor();
+    node.hold_feed("outbox", end).await.unwrap();
+    assert_eq!(node.feed_holds().await.unwrap()["outbox"], end);
 }
 
 #[tokio::test]

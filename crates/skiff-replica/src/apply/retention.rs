@@ -124,8 +124,15 @@ impl Retention {
         let is_oldest = self.ours(cx).all(|other| other.index >= hold.index);
         let before = self.usage(hold.index, raft).disk_bytes;
         let after = self.usage(advanced.index, raft).disk_bytes;
-        let segment = cx.space().room().map_or(0, |room| room.step);
-        is_oldest && before.saturating_sub(after) >= segment.max(FREED_MIN)
+        let room = cx.space().room();
+        let segment = room.map_or(0, |room| room.step).max(FREED_MIN);
+        let passes_segment = before.saturating_sub(after) >= segment;
+        // After a restart, the size of the entries is a lower bound, which may never reach a segment.
+        let has_older_segment =
+            room.is_some_and(|room| room.log.saturating_sub(room.own) > segment);
+        let passed = advanced.index.0.saturating_sub(hold.index.0);
+        let passes_half = passed > raft.last().index.0.saturating_sub(advanced.index.0);
+        is_oldest && (passes_segment || has_older_segment && passes_half)
     }
 
     pub(crate) fn write_started(&mut self, entries: &Run, member: &mut Member, cx: &mut Context) {

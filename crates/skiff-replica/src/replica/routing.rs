@@ -456,8 +456,12 @@ impl Replica {
     fn may_skip_advance(&self, proposal: &Proposal) -> bool {
         let Proposal::Hold(change) = proposal else { return false };
         let HoldChange::Hold(hold) = &**change else { return false };
+        let Phase::Member(member) = &self.phase else { return false };
+        // An entry that is not applied yet may release the hold, and the proposal would create it.
+        let knows_holds = member.applied() >= member.raft.committed();
+        let is_advance = knows_holds && self.retention.find(&hold.name, &self.cx).is_some();
         // Such a store refuses a long advance too, which the consumer must then repeat.
-        !self.cx.space().is_unwritable() && self.retention.find(&hold.name, &self.cx).is_some()
+        is_advance && !self.cx.space().is_unwritable()
     }
 
     /// Refuses a command. A leader without space defers it instead if a leadership transfer may
