@@ -8,6 +8,7 @@
 mod backups;
 mod directories;
 mod engines;
+mod fields;
 mod full_holds;
 mod holds;
 mod imports;
