@@ -87,7 +87,7 @@ pub(crate) mod environment;
 mod events;
 mod feed;
 mod full_disk;
-mod holds;
+pub(crate) mod holds;
 mod hooks;
 mod leader_append_only;
 mod leader_completeness;

@@ -11,7 +11,7 @@
 
 use skiff_core::{Instant, Payload, Raft, Term, Token};
 
-use super::{Member, fields::awaits_own_version};
+use super::{Member, records::awaits_own_record};
 use crate::{
     context::Context,
     level::{ENVIRONMENT, REJECTIONS},
@@ -65,7 +65,7 @@ impl EnvironmentWriter {
             return;
         }
         // The entry may start a migration, which must not precede the secret. Commands wait too.
-        if awaits_own_version(&mut member.raft, cx) {
+        if awaits_own_record(&mut member.raft, cx) {
             return;
         }
         // A member that is absent since an upgrade keeps the level down, and with it the form.

@@ -169,7 +169,7 @@ impl Timer {
             self.report(CommandError::from(refused).to_string(), &mut cx.local);
             return false;
         } else if validation::awaits_feature_level(&proposal, raft, &cx.local)
-            || super::fields::is_leader_misrecorded(raft, &cx.local)
+            || super::records::is_leader_misrecorded(raft, &cx.local)
         {
             return false;
         }

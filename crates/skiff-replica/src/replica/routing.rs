@@ -21,7 +21,7 @@ use skiff_transport::{Answer, Ask, Consistency, Envelope, Request};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
-    apply::fields,
+    apply::{fields, records},
     commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
@@ -318,7 +318,7 @@ impl Replica {
         // This never returns: `route` calls only for a member, and nothing above changes the phase.
         let Some(member) = self.phase.member() else { return };
         // The environment entry waits for the same record, so this must come first.
-        let awaits_record = fields::awaits_own_version(&mut member.raft, &self.cx);
+        let awaits_record = records::awaits_own_record(&mut member.raft, &self.cx);
         // If the state machine needs the leader's wall clock, the leader writes that in an
         // environment entry, which must precede the first command of its term.
         self.write_environment();

@@ -28,7 +28,7 @@ use skiff_core::{Entry, Instant, Position, Token};
 
 use super::{Replica, phase::Phase};
 use crate::{
-    apply::fields,
+    apply::records,
     input::{CommandMode, LocalCommand},
     requests::validation,
 };
@@ -71,7 +71,7 @@ impl Replica {
         let is_ordered = |one: &LocalCommand| one.mode == CommandMode::Ordered;
         if !raft.is_leader()
             || self.environment.is_blocked()
-            || fields::is_leader_misrecorded(raft, local)
+            || records::is_leader_misrecorded(raft, local)
             || self.pause.is_recent()
             || cx.peers.rival(local.now).is_some()
             || (cx.requests.is_order_blocked(first, None) && commands.iter().any(is_ordered))

@@ -37,6 +37,16 @@ pub(crate) struct Holds {
     promoting: BTreeMap<NodeId, Promoting>,
 }
 
+/// What may have happened to a node's disk, which decides the holds that bind the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiskHistory {
+    Sound,
+    /// The node also follows the holds of entries that only its peers have.
+    MayHaveBeenFull,
+    /// The log may have lost a hold's entry.
+    MayBeCorrupt,
+}
+
 /// A node's log after an event.
 #[derive(Debug)]
 struct ObservedLog {
@@ -123,15 +133,8 @@ impl Holds {
         *highest = applied.max(*highest);
     }
 
-    /// Checks a node's compaction after an event. `is_exempt` if its disk may have lost entries.
-    /// A node that `may_be_full` also follows the holds of entries that only its peers have.
-    pub(crate) fn observe(
-        &mut self,
-        raft: &Raft,
-        applied: Index,
-        is_exempt: bool,
-        may_be_full: bool,
-    ) -> Verdict {
+    /// Checks a node's compaction after an event.
+    pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, disk: DiskHistory) -> Verdict {
         let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {
             return Ok(());
@@ -144,11 +147,12 @@ impl Holds {
         let base_before = node.base;
         *node = ObservedLog { applied: from.max(applied), base };
         // An installed snapshot replaces the log.
-        if base <= base_before || base > from || is_exempt {
+        if base <= base_before || base > from || disk == DiskHistory::MayBeCorrupt {
             return Ok(());
         }
         // The compaction may have happened at any point of the event.
         let first = self.lowest.range(..=from).next_back().map_or(NONE, |(_, hold)| *hold);
+        let may_be_full = disk == DiskHistory::MayHaveBeenFull;
         let last = if may_be_full { NONE } else { node.applied.max(before_crash) };
         let hold = self.lowest.range(from..=last).fold(first, |most, (_, hold)| most.max(*hold));
         must(base <= hold, || format!("the log was compacted to {base}, past a hold at {hold}"))

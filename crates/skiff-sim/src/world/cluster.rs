@@ -10,7 +10,7 @@ use super::{
     node::Node,
 };
 use crate::{
-    checker::{leases, transfers},
+    checker::{holds::DiskHistory, leases, transfers},
     failure::must,
     plan::{Feature, Mode, Who},
 };
@@ -150,11 +150,15 @@ impl<'w> Cluster<'w> {
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
-        // A corrupt log may have lost the hold's entry.
-        let is_exempt = cx.plan.mode != Mode::Crash;
+        let disk = if cx.plan.mode != Mode::Crash {
+            DiskHistory::MayBeCorrupt
+        } else if node.may_have_been_full() {
+            DiskHistory::MayHaveBeenFull
+        } else {
+            DiskHistory::Sound
+        };
         let applied = node.applied().unwrap_or_default();
-        let verdict =
-            cx.checkers.holds.observe(raft, applied, is_exempt, node.may_have_been_full());
+        let verdict = cx.checkers.holds.observe(raft, applied, disk);
         cx.checkers.strict("holds", verdict)?;
         let verdict = cx.checkers.holds.promotes(raft, node.applied().unwrap_or_default());
         cx.checkers.strict("holds", verdict)?;
