@@ -105,7 +105,7 @@ impl Acceptor {
             self.complain(from, "too many connections", false);
             return;
         };
-        let Ok(socket) = Socket::accepted(stream, permit) else {
+        let Ok(socket) = Socket::accepted(stream, permit, &self.shared.tally) else {
             return;
         };
         let acceptor = self.clone();

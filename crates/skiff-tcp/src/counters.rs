@@ -63,9 +63,18 @@ counters! {
     denied,
     /// Outgoing connections that moved to new sockets after a change of TLS credentials.
     renewed,
+    /// Bytes written to sockets, before any encryption.
+    sent_bytes,
+    /// Bytes read from sockets.
+    received_bytes,
 }
 
 /// Increments a counter.
 pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Adds the size of a read or a write to a counter.
+pub(crate) fn count_bytes(counter: &AtomicU64, bytes: usize) {
+    counter.fetch_add(bytes as u64, Ordering::Relaxed);
 }

@@ -198,7 +198,7 @@ impl Dialler<'_> {
     /// Opens the sockets to one IP address, and runs their handshakes within the timeout.
     async fn dial_one(&self, address: SocketAddr) -> io::Result<Vec<Socket>> {
         let settings = &self.shared.settings;
-        let socket = || Socket::dial(address, settings.connect_timeout);
+        let socket = || Socket::dial(address, settings.connect_timeout, &self.shared.tally);
         let began = Instant::now();
         let (greeted, hint) = if self.flags.single {
             let greeting = self.greet_single(socket().await?, address, began.elapsed());
@@ -264,7 +264,8 @@ impl Dialler<'_> {
         let delay = if has_tls { TLS_FALLBACK_DELAY } else { FALLBACK_DELAY }.max(round_trip * 3);
         let later = async |lane| {
             sleep(delay).await;
-            greet(Socket::dial(address, self.shared.settings.connect_timeout).await?, lane).await
+            let limit = self.shared.settings.connect_timeout;
+            greet(Socket::dial(address, limit, &self.shared.tally).await?, lane).await
         };
         let mut control = pin!(greet(control, LaneKind::Control));
         let mut bulk = pin!(later(LaneKind::Bulk));

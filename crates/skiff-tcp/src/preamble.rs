@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use skiff_transport::Envelope;
+use skiff_transport::{Cause, Envelope};
 use thiserror::Error;
 
 /// The first bytes from each side. The non-ASCII byte exposes another protocol at once, and the
@@ -85,7 +85,7 @@ pub(crate) struct Welcome {
 /// An invalid preamble or welcome.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum PreambleError {
-    #[error("the peer does not use the Skiff protocol")]
+    #[error("the peer {}", Cause::OtherProtocol)]
     Magic,
     #[error("handshake checksum mismatch")]
     Checksum,

@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     runtime: OnceLock<Handle>,
     /// The runtime that was current in `build`.
     fallback: Handle,
-    pub(crate) tally: Tally,
+    pub(crate) tally: Arc<Tally>,
     pub(crate) complaints: Complaints,
     pub(crate) connections: Registry,
     pub(crate) tls: Option<Endpoint>,
@@ -40,7 +40,7 @@ impl Shared {
         Self {
             runtime: runtime.map(OnceLock::from).unwrap_or_default(),
             fallback,
-            tally: Tally::default(),
+            tally: Arc::default(),
             complaints: Complaints::default(),
             connections: Registry::default(),
             tls: settings.tls.clone().map(|tls| Endpoint::new(tls, sockets_max(&settings))),

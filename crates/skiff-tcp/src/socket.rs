@@ -3,7 +3,7 @@
 use std::{
     io,
     net::{Shutdown, SocketAddr},
-    sync::Mutex,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
     admission::Permit,
+    counters::{Tally, count_bytes},
     lock::lock,
     platform,
     preamble::{MAGIC, PreambleError},
@@ -31,29 +32,39 @@ pub(crate) struct Socket {
     tls: Option<Session>,
     /// Plaintext that the handshake has read but not consumed.
     unread: Mutex<BytesMut>,
+    tally: Arc<Tally>,
     /// An accepted socket's place in the connection limits.
     _permit: Option<Permit>,
 }
 
 impl Socket {
-    pub(crate) fn accepted(stream: TcpStream, permit: Permit) -> io::Result<Self> {
-        Self::new(stream, Some(permit))
+    pub(crate) fn accepted(
+        stream: TcpStream,
+        permit: Permit,
+        tally: &Arc<Tally>,
+    ) -> io::Result<Self> {
+        Self::new(stream, Some(permit), tally)
     }
 
     /// Connects to `address` within `limit`.
-    pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Self> {
+    pub(crate) async fn dial(
+        address: SocketAddr,
+        limit: Duration,
+        tally: &Arc<Tally>,
+    ) -> io::Result<Self> {
         match timeout(limit, TcpStream::connect(address)).await {
-            Ok(stream) => Self::new(stream?, None),
+            Ok(stream) => Self::new(stream?, None, tally),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
         }
     }
 
-    fn new(stream: TcpStream, permit: Option<Permit>) -> io::Result<Self> {
+    fn new(stream: TcpStream, permit: Option<Permit>, tally: &Arc<Tally>) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let socket = SockRef::from(&stream);
         socket.set_keepalive(true)?;
         platform::limit_unsent_bytes(&socket)?;
-        Ok(Self { stream, tls: None, unread: Mutex::default(), _permit: permit })
+        let tally = Arc::clone(tally);
+        Ok(Self { stream, tls: None, unread: Mutex::default(), tally, _permit: permit })
     }
 
     pub(crate) const fn stream(&self) -> &TcpStream {
@@ -78,10 +89,12 @@ impl Socket {
     /// Writes without waiting, and returns how many bytes have reached the kernel. After
     /// `WouldBlock` the next call must pass the same bytes, because TLS may have sent a part.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match &self.tls {
-            Some(session) => session.try_write(&self.stream, bytes),
-            None => self.stream.try_write(bytes),
-        }
+        let written = match &self.tls {
+            Some(session) => session.try_write(&self.stream, bytes)?,
+            None => self.stream.try_write(bytes)?,
+        };
+        count_bytes(&self.tally.sent_bytes, written);
+        Ok(written)
     }
 
     /// The encrypted bytes sent so far. It advances while `try_write` reports `WouldBlock`.
@@ -104,7 +117,10 @@ impl Socket {
         };
         match read? {
             0 => Err(closed()),
-            bytes => Ok(bytes),
+            bytes => {
+                count_bytes(&self.tally.received_bytes, bytes);
+                Ok(bytes)
+            }
         }
     }
 

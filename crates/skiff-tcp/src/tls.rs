@@ -60,6 +60,7 @@ mod peer_rules;
 mod pem;
 mod proof;
 mod rejection;
+mod reverse_lookup;
 mod session;
 mod source;
 mod supervisor;

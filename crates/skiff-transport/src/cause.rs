@@ -14,6 +14,8 @@ pub enum Cause {
     DnsLookup,
     /// A certificate has expired. A date follows the phrase.
     Expiry,
+    /// Another program listens at the address.
+    OtherProtocol,
 }
 
 impl Cause {
@@ -27,6 +29,7 @@ impl Cause {
         match self {
             Self::DnsLookup => "the DNS lookup",
             Self::Expiry => "expired at",
+            Self::OtherProtocol => "does not use the Skiff protocol",
         }
     }
 }

@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::task::JoinSet;
 use webpki::EndEntityCert;
 
-use super::{common_name, hosts::named_by};
+use super::{common_name, hosts::named_by, reverse_lookup};
 
 /// The restrictions on the remote side's certificate. The default has none. Internal: it is not part
 /// of the API.
@@ -83,7 +83,7 @@ fn is_valid_for(leaf: &CertificateDer<'_>, host: &str) -> bool {
         .is_ok_and(|leaf| leaf.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
-/// Whether one of `hosts` is `source`, resolves to it, or matches its reverse lookup.
+/// Whether one of `hosts` is `source`, resolves to it, or matches a name from its reverse lookup.
 async fn is_among(source: IpAddr, hosts: &[String]) -> bool {
     if hosts.iter().any(|host| host.parse() == Ok(source)) {
         return true;
@@ -93,14 +93,16 @@ async fn is_among(source: IpAddr, hosts: &[String]) -> bool {
     if names.is_empty() {
         return false;
     }
-    // Both lookups run at once, because a reverse zone that does not answer would otherwise use up
+    // All lookups run at once, because a reverse zone that does not answer would otherwise use up
     // the time for the handshake.
     let mut lookups = JoinSet::new();
-    let patterns = names.clone();
-    lookups.spawn_blocking(move || {
-        let found = dns_lookup::lookup_addr(&source);
-        found.is_ok_and(|found| patterns.iter().any(|pattern| matches(pattern, &found)))
-    });
+    for names_of in reverse_lookup::SOURCES {
+        let patterns = names.clone();
+        lookups.spawn_blocking(move || {
+            let is_named = |found: &String| patterns.iter().any(|pattern| matches(pattern, found));
+            names_of(source).iter().any(is_named)
+        });
+    }
     lookups.spawn_blocking(move || names.iter().any(|name| resolves_to(name, source)));
     while let Some(result) = lookups.join_next().await {
         if result.is_ok_and(|is_found| is_found) {
