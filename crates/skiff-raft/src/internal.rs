@@ -2,7 +2,7 @@
 
 pub use skiff_replica::{
     Collection, DigestBuilder, DigestSource, Environment, FieldPath, HoldChange, Lineage,
-    RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry, Sessions,
+    MembersOnly, RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry, Sessions,
     StartError as ReplicaStartError, StateDigest, Step, ValueHash, check_machine,
     fencing::has_jumped,
 };

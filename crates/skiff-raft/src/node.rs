@@ -317,6 +317,12 @@ impl<M: Snapshots> Node<M> {
         self.shared.mailbox.put(Message::Conditions(source, conditions));
     }
 
+    /// Sets when the node's own port serves only members. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn serve_only_members(&self, rule: skiff_replica::MembersOnly) {
+        self.shared.mailbox.notify(skiff_replica::Notice::MembersOnly(rule));
+    }
+
     /// The readiness probe: makes a linearizable read, and returns the node's conditions.
     ///
     /// # Errors

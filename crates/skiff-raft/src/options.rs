@@ -2,7 +2,10 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use skiff_replica::{Admission, storage::OnLostData};
+use skiff_replica::{
+    Admission,
+    storage::{OnLostData, StoreError},
+};
 use skiff_tcp::{Address, AddressError};
 use thiserror::Error;
 
@@ -12,6 +15,16 @@ const ENVELOPE_OVERHEAD: usize = 2 << 20;
 /// The envelope size that bounds `max_command_bytes` on every transport, and TCP's default frame
 /// limit.
 const ENVELOPE_MAX: usize = 32 << 20;
+
+/// Runs before a node is recorded as a member.
+#[derive(Clone)]
+pub(crate) struct JoinHook(pub(crate) Arc<dyn Fn() -> Result<(), StoreError> + Send + Sync>);
+
+impl fmt::Debug for JoinHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("JoinHook").finish_non_exhaustive()
+    }
+}
 
 /// Generates a name for a node that has none.
 #[doc(alias = "uuid")]
@@ -156,6 +169,8 @@ pub struct Options {
     pub(crate) startup_delay: Option<Duration>,
     /// See `Builder::imported_state`.
     pub(crate) imported_state: Option<std::num::NonZeroU64>,
+    /// See `Builder::before_joining`.
+    pub(crate) before_joining: Option<JoinHook>,
     /// See `Builder::members_before_import`.
     pub(crate) members_before_import: Vec<String>,
     /// See [`Builder::tls`](crate::Builder::tls).
@@ -227,6 +242,7 @@ impl Default for Options {
             max_connections: None,
             startup_delay: None,
             imported_state: None,
+            before_joining: None,
             members_before_import: Vec::new(),
             #[cfg(feature = "tls")]
             tls: None,

@@ -71,6 +71,8 @@ pub use machine::{
 };
 pub use notice::Notice;
 pub use policy::Admission;
+#[doc(hidden)]
+pub use policy::MembersOnly;
 pub use replica::Replica;
 pub use sessions::{
     ClusterSecret, Environment, FeedHold, HoldChange, Limits, RESTART_REJECTIONS, SessionEntry,

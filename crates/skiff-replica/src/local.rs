@@ -6,7 +6,7 @@ use skiff_core::{self as core, Change, Instant, Node, NodeId, Raft, Token};
 use skiff_storage::{Identity, InstanceId, Standing};
 use skiff_transport::{Body, Envelope};
 
-use crate::{event::Event, job::Job, sessions::Limits, settings::Settings};
+use crate::{event::Event, job::Job, policy::MembersOnly, sessions::Limits, settings::Settings};
 
 /// The Raft group of every envelope. A node runs one group.
 pub(crate) const GROUP: u64 = 0;
@@ -99,6 +99,9 @@ pub(crate) struct Local {
     /// Whether any command had a field that this program would drop. Until then, routing need not
     /// decode each command a second time to look for such a field.
     pub(crate) has_seen_dropped_field: bool,
+    pub(crate) members_only: MembersOnly,
+    /// Whether the applied state requires a login.
+    pub(crate) requires_login: bool,
     jobs: VecDeque<Job>,
 }
 
@@ -111,7 +114,17 @@ impl Local {
             identity,
             now,
             has_seen_dropped_field: false,
+            members_only: MembersOnly::Never,
+            requires_login: false,
             jobs: VecDeque::new(),
+        }
+    }
+
+    pub(crate) const fn serves_only_members(&self) -> bool {
+        match self.members_only {
+            MembersOnly::Never => false,
+            MembersOnly::WhileLoginRequired => self.requires_login,
+            MembersOnly::Always => true,
         }
     }
 

@@ -159,6 +159,13 @@ pub trait StateMachine: Send + Sync + 'static {
         0
     }
 
+    /// Whether the clients of the state machine's front end must log in. It is called after each
+    /// batch, so it must be cheap. Internal; not a stable API.
+    #[doc(hidden)]
+    fn requires_login(&self) -> bool {
+        false
+    }
+
     /// Whether `command` only removes data. A leader that refuses writes for its quota, or for lack
     /// of disk space, still accepts such commands, for as long as its disk reserve lasts.
     fn frees_space(command: &Self::Command) -> bool {

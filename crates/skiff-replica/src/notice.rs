@@ -5,7 +5,8 @@ use skiff_core::{Index, LogTime, Membership};
 use skiff_storage::StoreReserve;
 
 use crate::{
-    data_fault::DataFault, machine::MachineResults, sessions::FeedHold, types::MachineError,
+    data_fault::DataFault, machine::MachineResults, policy::MembersOnly, sessions::FeedHold,
+    types::MachineError,
 };
 #[cfg(doc)]
 use crate::{input::Input, settings::Settings};
@@ -29,7 +30,12 @@ pub enum Notice {
     /// The state machine's [quota usage](crate::Applier::quota_usage), in bytes. Send it before each
     /// [`Input::Applied`].
     QuotaUsage(u64),
+    /// Whether the state machine [requires a login](crate::Applier::requires_login), on the same
+    /// occasions as the [timer](Self::Timer).
+    RequiresLogin(bool),
 
+    /// Changes when the node serves only members.
+    MembersOnly(MembersOnly),
     /// Changes the node's [priority](Settings::priority).
     Priority(u32),
     /// Changes whether the node is a [last resort](Settings::last_resort).

@@ -1,4 +1,5 @@
-//! The admission policy, which protects a cluster from nodes that name it by mistake.
+//! The admission policy, which protects a cluster from nodes that name it by mistake, and the rule
+//! that keeps a node's port from giving more than its front end does.
 
 /// How a node with an empty data directory becomes a member of an existing cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,4 +26,20 @@ impl Admission {
             Self::Invitation => "invitation",
         }
     }
+}
+
+/// When a node serves only members. Its other clients then get nothing but the status, and a new
+/// node needs an invitation. Internal; not a stable API.
+///
+/// A front end that checks credentials sets this if the transport does not, because a backup would
+/// otherwise bypass those checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MembersOnly {
+    /// The transport alone decides who may send requests.
+    #[default]
+    Never,
+    /// While the state machine [requires a login](crate::StateMachine::requires_login).
+    WhileLoginRequired,
+    /// Whatever the state.
+    Always,
 }

@@ -16,6 +16,7 @@
 //! belong to. The *replay* lasts from a restart until the state machine has applied the stored log
 //! again. A node that starts without data has a replay too, up to its leader's commit index.
 
+mod access;
 mod data_faults;
 mod divergence;
 mod feed;

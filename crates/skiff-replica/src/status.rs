@@ -464,7 +464,8 @@ impl fmt::Display for Waiting {
             Self::OtherImport { name, address } => write!(
                 f,
                 "`{name}` at {address} and this node do not start from the same data, so they create \
-                 no cluster: stop all members, and restore one snapshot into a new directory on each"
+                 no cluster: start etcd again on all members, and stop them together once they have \
+                 caught up; or restore one snapshot into a new directory on each"
             ),
             Self::OwnList => f.write_str("this node's peer list is not closed yet"),
             Self::Address { address } => write!(f, "no response from {address}"),

@@ -18,6 +18,7 @@ const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
 const UNUSED: &[(&str, &str)] = &[
     ("Builder::adopt_state", "every instance begins empty or from a backup"),
+    ("Builder::before_joining", IMPORT),
     ("Builder::id_generator", "the operator refers to servers by their names"),
     ("Builder::imported_state", IMPORT),
     ("Builder::machine_version", BINDING),
@@ -31,8 +32,10 @@ const UNUSED: &[(&str, &str)] = &[
     ("Client::with_tls", TLS),
     ("Client::with_transport", TRANSPORT),
     ("HostBuilder::tls", TLS),
+    ("Node::backup_local_to", "internal; the etcd service calls it without a leader"),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
+    ("Node::serve_only_members", "internal; the etcd service calls it, and so do directed tests"),
 ];
 
 fn sources(directory: &Path) -> Vec<String> {

@@ -308,6 +308,7 @@ impl MachineLane {
                     timer: Ok(None),
                     holds: None,
                     reported_results: None,
+                    requires_login: false,
                     is_checkpoint_postponed: false,
                     runs_timers,
                     emits,

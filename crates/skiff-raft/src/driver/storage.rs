@@ -62,6 +62,7 @@ use super::{
 };
 use crate::{
     clock::{Clock, nanos},
+    options::JoinHook,
     telemetry::{NodeMetrics, Since},
 };
 
@@ -109,6 +110,7 @@ pub(crate) struct Storage {
     watched_snapshot: Option<Position>,
     /// Whether this run has tried to delete the cluster's initial snapshot.
     is_initial_removed: bool,
+    before_joining: Option<JoinHook>,
     data_size: DataSize,
     write_times: WriteTimes,
     mailbox: Mailbox,
@@ -126,9 +128,11 @@ impl Storage {
         clock: Clock,
         mailbox: Mailbox,
         metrics: &NodeMetrics,
+        before_joining: Option<JoinHook>,
     ) -> Self {
         let workers = Workers::default();
         Self {
+            before_joining,
             feed: store.log.feed(),
             lane: DiskLane::new(store.log, blocking != Blocking::None),
             blocking,
@@ -285,7 +289,13 @@ impl Storage {
     pub(super) fn identify(&mut self, identity: Box<Identity>) -> Option<Input> {
         // A stale or diverged node must not wait: only its exit tells the operator what is wrong.
         let may_wait = matches!(identity.standing, Standing::Member | Standing::Removed);
-        let identify = move |log: &mut dyn LogStore| log.identify(&identity);
+        let hook = self.before_joining.clone().filter(|_| identity.standing == Standing::Member);
+        let identify = move |log: &mut dyn LogStore| {
+            if let Some(JoinHook(hook)) = &hook {
+                hook()?;
+            }
+            log.identify(&identity)
+        };
         let report = |result| Input::Identified { result };
         if may_wait {
             self.lane.run_when_possible(identify, report)
@@ -515,6 +525,7 @@ mod tests {
             Clock::start(),
             Mailbox::new(1).0,
             &NodeMetrics::new("a"),
+            None,
         )
     }
 

@@ -60,9 +60,26 @@ impl<M: Snapshots> Node<M> {
     /// fails.
     pub async fn backup_to(
         &self,
-        mut to: impl AsyncWrite + Send + Unpin,
+        to: impl AsyncWrite + Send + Unpin,
     ) -> Result<BackedUp, BackupError> {
-        let download = self.download(false).await;
+        self.stream_backup(to, false).await
+    }
+
+    /// As [`backup_local`](Self::backup_local), to a stream. Internal; not a stable API.
+    #[doc(hidden)]
+    pub async fn backup_local_to(
+        &self,
+        to: impl AsyncWrite + Send + Unpin,
+    ) -> Result<BackedUp, BackupError> {
+        self.stream_backup(to, true).await
+    }
+
+    async fn stream_backup(
+        &self,
+        mut to: impl AsyncWrite + Send + Unpin,
+        is_local: bool,
+    ) -> Result<BackedUp, BackupError> {
+        let download = self.download(is_local).await;
         let mut sink = Sink::new(&mut to);
         let limit = self.options().backup_timeout;
         let streamed = timeout(limit, download.stream(&mut sink, &mut |_, _| {})).await;

@@ -88,7 +88,9 @@ impl Parts {
             mailbox.clone(),
             &metrics,
         );
-        let storage = Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics);
+        let hook = options.before_joining.clone();
+        let storage =
+            Storage::new(store, blocking, snapshots, clock, mailbox.clone(), &metrics, hook);
         // The workers are the background jobs that hold the node's files or run the application's
         // code. A stop waits for them, so that the directory can be reopened at once.
         let workers = storage.workers().watch();

@@ -18,4 +18,5 @@ pub(super) const UNSUPPORTED: &str = "EUNSUPPORTED";
 pub(super) const UPGRADE_REQUIRED: &str = "EUPGRADE";
 pub(super) const NOT_REPLAYED: &str = "ENOTREPLAYED";
 pub(super) const OTHER_INSTANCE: &str = "EOTHERINSTANCE";
+pub(super) const DENIED: &str = "EDENIED";
 pub(super) const DIVERGED: &str = "EDIVERGED";

@@ -132,6 +132,11 @@ impl Refused {
         Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))
     }
 
+    pub(crate) fn denied(message: String) -> Self {
+        let code = code::DENIED.to_owned();
+        Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))
+    }
+
     pub(crate) fn other_instance(message: String) -> Self {
         let code = code::OTHER_INSTANCE.to_owned();
         Self::Other(Box::new(wire::Refusal { code, message, ..wire::Refusal::default() }))

@@ -260,6 +260,12 @@ impl<M: Snapshots> Applier<M> {
         catch(|| Ok(self.machine.quota_usage())).unwrap_or(0)
     }
 
+    /// Whether the state machine's clients must log in; `true` if that call panics.
+    #[must_use]
+    pub fn requires_login(&self) -> bool {
+        catch(|| Ok(self.machine.requires_login())).unwrap_or(true)
+    }
+
     /// Takes the results of the session entries applied since the last call, in log order.
     pub fn take_answers(&mut self) -> Vec<Answer> {
         mem::take(&mut self.answers)

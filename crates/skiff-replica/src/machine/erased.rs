@@ -69,6 +69,7 @@ erased_applier! {
     fn timer(self: &Self) -> Result<Option<(LogTime, Bytes)>, MachineError>;
     fn changed_results(self: &Self, reported: &mut Option<ResultsKey>) -> Option<MachineResults>;
     fn quota_usage(self: &Self) -> u64;
+    fn requires_login(self: &Self) -> bool;
     fn capture_prefix(
         self: &Self,
         guard: &dyn Fn(SnapshotWriter) -> SnapshotWriter

@@ -65,6 +65,9 @@ macro_rules! forward {
         fn quota_usage(&self) -> u64 {
             $crate::StateMachine::quota_usage(&self.$field)
         }
+        fn requires_login(&self) -> bool {
+            $crate::StateMachine::requires_login(&self.$field)
+        }
         fn digest(&self) -> Option<u64> {
             $crate::StateMachine::digest(&self.$field)
         }

@@ -36,6 +36,10 @@ const LOST_VOTE: &str = "the node is a voter but has lost its data, which may ha
 
 /// The admission policy in force.
 pub(crate) fn policy(local: &Local) -> Admission {
+    // A new member gets a copy of all data.
+    if local.serves_only_members() {
+        return Admission::Invitation;
+    }
     local.settings.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
 }
 

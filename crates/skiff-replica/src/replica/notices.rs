@@ -31,6 +31,8 @@ impl Replica {
             }
             // A leader compares this size of the state with its quota when it admits a command.
             Notice::QuotaUsage(bytes) => self.quota_usage = bytes,
+            Notice::RequiresLogin(is_required) => self.cx.local.requires_login = is_required,
+            Notice::MembersOnly(rule) => self.cx.local.members_only = rule,
             Notice::Emitted { index, bytes } => self.count_emitted(index, bytes),
             Notice::Results(results) if self.cx.local.settings.compares_rejections => {
                 self.results.set_own(results);

@@ -65,10 +65,13 @@ impl Replica {
         // appended.
         let is_unwanted =
             hops > 0 && matches!(operation, Operation::Command(_)) && self.is_being_removed(link);
+        let unwanted = is_unwanted.then_some(Refused::NotLeader { leader: None });
+        let refusal = unwanted.or_else(|| self.refusal_for_client(link, &operation));
         let cx = &mut self.cx;
-        match cx.requests.open_remote(link, id, hops, timeout_ms, &operation, &cx.local) {
-            (token, Ok(_)) if is_unwanted => cx.refuse(token, Refused::NotLeader { leader: None }),
-            (token, Ok(deadline)) => {
+        let (token, opened) =
+            cx.requests.open_remote(link, id, hops, timeout_ms, &operation, &cx.local);
+        match (opened, refusal) {
+            (Ok(deadline), None) => {
                 if is_indexed {
                     cx.requests.set_indexed(token);
                 }
@@ -77,7 +80,7 @@ impl Replica {
                 }
                 self.handle_request(token, operation, deadline);
             }
-            (token, Err(busy)) => cx.refuse(token, busy),
+            (Err(refused), _) | (_, Some(refused)) => cx.refuse(token, refused),
         }
     }
 

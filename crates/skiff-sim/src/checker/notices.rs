@@ -4,13 +4,14 @@
 //! - A leader keeps its uncommitted entries within a lowered memory limit.
 //! - A leader does not sleep while it is kept awake.
 //! - A leader starts no planned change of leader while a leader task is finishing.
+//! - A node admits only by invitation while its clients must log in.
 //! - The writes during a measurement of the free space are deducted from its result.
 //! - A follower that is asked to trim its log compacts all that its snapshot allows.
 //!
 //! The scenario `finishing-task` exercises the rule for leader tasks.
 
 use skiff_replica::{
-    Index, Replica,
+    Admission, Index, Replica,
     core::{Entry, Payload, Raft},
 };
 
@@ -97,6 +98,12 @@ impl Notices {
             let stays =
                 raft.transferring().is_none() && raft.membership().voters.contains(&raft.id());
             must(stays, || "the leader does not wait for its leader task".to_owned())?;
+        }
+        if self.active.iter().any(|it| it.restriction == Restriction::LoginRequired) {
+            let admission = replica.status().admission;
+            must(admission == Admission::Invitation, || {
+                format!("the admission is {admission:?}, although clients must log in")
+            })?;
         }
         let is_kept_awake = self.active.iter().any(|it| it.restriction == Restriction::KeptAwake);
         let is_sleeping_leader = replica.is_asleep() && replica.raft().is_some_and(Raft::is_leader);

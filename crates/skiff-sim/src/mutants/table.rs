@@ -818,6 +818,9 @@ mutants! {
     /// A single command is accepted although the quota is reached.
     QuotaUsageIgnored("quota-usage-ignored", Scenario("restricted-leader"), "notices", "",
         "The state grows without limit."),
+    /// A node admits by its usual policy although its clients must log in.
+    LoginIgnoredAtAdmission("login-ignored-at-admission", Scenario("login-required"), "notices", "",
+        "A new node gets all data without credentials."),
     /// A run is appended although the quota is reached.
     RunIgnoresQuota("run-ignores-quota", Scenario("restricted-leader"), "notices", "",
         "The state grows without limit under load."),

@@ -78,6 +78,8 @@ pub enum Restriction {
     /// A leader task is finishing its job, so the node must not give up its leadership. The plan
     /// must have no fault that forces a transfer, and no request that spends half its timeout.
     FinishingTask,
+    /// The state machine requires a login, which the transport cannot check.
+    LoginRequired,
 }
 
 impl Action {

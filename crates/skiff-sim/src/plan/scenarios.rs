@@ -67,6 +67,7 @@ impl Scenario {
         Self { name: "full-after-install", make: full_after_install },
         Self { name: "moved-peers", make: moved_peers },
         Self { name: "upgrade", make: upgrade },
+        Self { name: "login-required", make: login_required },
     ];
 
     /// Looks up a scenario by name.
@@ -387,6 +388,13 @@ fn restricted_leader(mut draft: Draft) -> Draft {
     }
     let slow = Fault::SlowDisks { each: 10 * MS, nanos: LONG };
     draft.with(Feature::Accounting).fault(START, slow).calls(Request::Command)
+}
+
+/// The leader serves only members for a while.
+fn login_required(mut draft: Draft) -> Draft {
+    let restriction = Restriction::LoginRequired;
+    draft.plan.add(START, Action::Restrict { target: LEADER, restriction, nanos: 100 * MS });
+    draft.calls(Request::Command)
 }
 
 /// A leader task starts on the leader of a sleeping group.

@@ -5,6 +5,7 @@
 
 #![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 
+mod access;
 mod backups;
 mod directories;
 mod engines;

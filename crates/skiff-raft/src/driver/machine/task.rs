@@ -129,6 +129,8 @@ pub(crate) struct MachineTask {
     pub(super) holds: Option<Vec<FeedHold>>,
     /// The rejections and the migration that the driver has been given.
     pub(super) reported_results: Option<ResultsKey>,
+    /// Whether the driver has been told that a login is required.
+    pub(super) requires_login: bool,
     /// Whether the last checkpoint was left out.
     pub(super) is_checkpoint_postponed: bool,
     pub(super) digests: DigestJobs,

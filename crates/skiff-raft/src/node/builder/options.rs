@@ -226,6 +226,17 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Calls `hook` on a blocking thread, each time before the store records the node as a member. If
+    /// it fails, the node stops and is no member. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn before_joining(
+        mut self,
+        hook: impl Fn() -> Result<(), crate::storage::StoreError> + Send + Sync + 'static,
+    ) -> Self {
+        self.options.before_joining = Some(crate::options::JoinHook(Arc::new(hook)));
+        self
+    }
+
     /// Gives the addresses of the other members that the imported data had. If this node's cluster
     /// began with an import, the node is unready while a separate import runs at one of them.
     /// Internal; not a stable API.

@@ -1,7 +1,7 @@
 //! Turns the plan's restrictions into the notices that a real driver would send.
 
 use skiff_replica::{
-    Input, Notice,
+    Input, MembersOnly, Notice,
     storage::{DiskSpace, StoreReserve},
 };
 
@@ -44,6 +44,10 @@ impl Node {
                 let Some(process) = &mut self.process else { return };
                 process.written_while_measuring.get_or_insert(0);
             }
+            Restriction::LoginRequired => {
+                self.notify(cx, Notice::MembersOnly(MembersOnly::WhileLoginRequired));
+                self.notify(cx, Notice::RequiresLogin(true));
+            }
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::HostedGroups(1_000));
                 // The other groups may also have drained the journal's reserve.
@@ -83,6 +87,7 @@ impl Node {
             Restriction::MemoryLimit(_) => Notice::MemoryLimit(cx.plan.knobs.uncommitted_bytes),
             Restriction::FinishingTask => Notice::LeaderTasks(None),
             Restriction::KeptAwake => Notice::PreventSleep(false),
+            Restriction::LoginRequired => Notice::RequiresLogin(false),
             Restriction::SlowMeasurement => return self.finish_measurement(cx),
             Restriction::CrowdedHost => {
                 self.notify(cx, Notice::StoreReserve(StoreReserve::default()));

@@ -97,6 +97,7 @@ impl MachineTask {
             );
             self.report_emitted(machine.emitted());
             self.report_results(&*machine);
+            self.report_login(&*machine);
         }
         // Holds and timer are reported after a failure too. A failed state machine has no timer, so
         // that withdraws the old one. The holds no longer matter, because the node stops.
@@ -244,6 +245,15 @@ impl MachineTask {
         }
     }
 
+    /// Tells the driver if a login has become required, or no longer is. That must arrive before the
+    /// applied index, which may end the replay.
+    fn report_login(&mut self, machine: &dyn Machine) {
+        let is_required = machine.requires_login();
+        if mem::replace(&mut self.requires_login, is_required) != is_required {
+            self.mailbox.notify(Notice::RequiresLogin(is_required));
+        }
+    }
+
     /// Publishes a state that was opened or restored. The state machine is locked for writing.
     pub(super) fn state_replaced(&mut self, machine: &dyn Machine) {
         self.applied.record_usage(machine.quota_usage());
@@ -255,6 +265,7 @@ impl MachineTask {
         // The same results may now belong to another index.
         self.reported_results = None;
         self.report_results(machine);
+        self.report_login(machine);
         self.report_holds(machine.sessions().feed_holds());
     }
 
