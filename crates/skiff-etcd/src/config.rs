@@ -56,7 +56,8 @@ pub struct Config {
     /// common names identify users.
     pub client_cert_auth: Option<bool>,
     /// The role of a client without a certificate. Default: such a client is refused if there is a
-    /// CA, and has the admin role otherwise.
+    /// CA. Otherwise it has the admin role, but a client on another host is refused until
+    /// authentication is enabled, unless [`insecure`](Self::insecure) is set.
     pub anonymous: Option<Role>,
     /// The most [bytes](crate::Store::used_bytes) in the store. The leader's value applies.
     /// Default: 2 GiB.
@@ -102,6 +103,29 @@ pub struct Config {
     /// Internal: the peer port admits every peer certificate of an outside CA.
     #[doc(hidden)]
     pub trusts_whole_peer_ca: bool,
+    /// Internal: as in etcd, a port with only a server certificate serves every host.
+    #[doc(hidden)]
+    pub serves_unidentified_clients: bool,
+    /// Internal: the names under which the operator sets options.
+    #[doc(hidden)]
+    pub option_names: OptionNames,
+}
+
+/// The names of the options that a remedy mentions. Internal: it is not part of the API.
+#[derive(Clone, Copy, Debug)]
+pub struct OptionNames {
+    /// Sets [`Config::quota`].
+    pub quota: &'static str,
+    /// Sets [`Config::retention`].
+    pub retention: &'static str,
+}
+
+impl OptionNames {
+    /// Those of `skiff serve`.
+    pub const SKIFF: Self = Self { quota: "--etcd-quota", retention: "--etcd-keep-history" };
+    /// Those of etcd.
+    pub const ETCD: Self =
+        Self { quota: "--quota-backend-bytes", retention: "--auto-compaction-retention" };
 }
 
 /// The format of the file that `etcdctl snapshot save` writes. `skiff restore` reads both.
@@ -145,6 +169,9 @@ impl Config {
     /// The [command size limit](skiff::Builder::max_command_bytes) that suits every request limit.
     pub const MAX_COMMAND_BYTES: usize = REQUEST_BYTES_MAX + (64 << 10);
 
+    /// The default of [`quota`](Self::quota).
+    pub const DEFAULT_QUOTA: u64 = DEFAULT_QUOTA;
+
     /// The defaults for this address.
     #[must_use]
     pub const fn new(listen: Address) -> Self {
@@ -176,6 +203,8 @@ impl Config {
             token_lifetime: None,
             compaction_interval: None,
             trusts_whole_peer_ca: false,
+            serves_unidentified_clients: false,
+            option_names: OptionNames::SKIFF,
             limits: Limits {
                 calls: 65_536,
                 health_watches: 16_384,

@@ -177,8 +177,8 @@ impl Server {
         let mut scheme = self.security.scheme();
         let (urls, client_urls) = watch::channel(self.client_urls(&node, scheme));
         // The port is *restricted* if it refuses clients without a certificate, or gives them less
-        // than the admin role. `Security` enforces that. The service only reads this flag, to warn
-        // if the node's peer port is unprotected although this port is not.
+        // than the admin role. `Security` enforces that. The service reads this flag to restrict
+        // the node's peer port too.
         let (restriction, is_restricted) = watch::channel(self.security.is_restricted());
         // The TLS files are reloaded while the server runs, so a migration to TLS can change the
         // scheme. The service then needs the new URLs for the member list, and the new flag. The
@@ -208,6 +208,7 @@ impl Server {
             token_lifetime: self.config.token_lifetime,
             compaction_interval: self.config.compaction_interval,
             trusts_whole_peer_ca: self.config.trusts_whole_peer_ca,
+            option_names: self.config.option_names,
             snapshot_format: self.config.snapshot_format,
         };
         // A client certificate that names a cluster must name this one.

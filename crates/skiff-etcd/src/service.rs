@@ -24,6 +24,7 @@ mod members;
 mod memory;
 pub(crate) mod method;
 mod output;
+mod peer_port;
 mod reads;
 mod responses;
 mod roster;
@@ -81,6 +82,10 @@ pub(crate) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// A response that examines more keys is built on a blocking thread.
 const INLINE_KEYS_MAX: u64 = 2048;
 
+const UNIDENTIFIED: &str = "skiff: this server has a certificate, but no means to identify its \
+    clients, so it serves only its own host; run `etcdctl auth enable` there, or start it with \
+    `--trusted-ca-file` or `--etcd-anonymous`";
+
 /// The user of a call; `None` without credentials, and while authentication is disabled.
 type User = Option<Principal>;
 
@@ -96,6 +101,8 @@ pub(crate) struct Caller {
     /// Its address and identity, for the log.
     pub(crate) label: String,
     pub(crate) has_certificate: bool,
+    /// Whether only a login could identify the client, so that it is refused while there are none.
+    pub(crate) needs_login: bool,
     /// The common name of its certificate, which may identify a user.
     pub(crate) common_name: Option<String>,
     /// Notified if the connection must close because the client does not read.
@@ -161,6 +168,7 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(node: Node<Store>, settings: Settings) -> Arc<Self> {
+        peer_port::guard(&node, &settings);
         Arc::new(Self {
             backend: Backend::new(node),
             health: Health::new(),
@@ -232,6 +240,9 @@ impl Service {
             Box::pin(self.health.await_leader(&self.backend)).await?;
         }
         self.backend.check_serving().await?;
+        if caller.needs_login && self.backend.local_auth().await?.secrets().is_none() {
+            return Err(Error::other(Code::PermissionDenied, UNIDENTIFIED));
+        }
         let user = self.admit(spec.access, &caller, &format, token.as_ref()).await?;
         caller.authorize(spec.role, &user, spec.grpc)?;
         let resources = Arc::clone(&self.resources);

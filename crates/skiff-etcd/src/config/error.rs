@@ -19,8 +19,8 @@ pub enum ConfigError {
     /// Other hosts could connect without TLS.
     #[error(
         "cannot serve etcd clients at {address}: it is not a loopback address, and connections \
-         are neither encrypted nor authenticated; use `--tls DIR` or `--cert-file` and \
-         `--key-file`, listen on 127.0.0.1, or accept the risk with `--insecure`"
+         are neither encrypted nor authenticated; use `--tls DIR`, or `--cert-file` and \
+         `--key-file` with `--trusted-ca-file` or users; listen on 127.0.0.1; or accept the risk with `--insecure`"
     )]
     #[non_exhaustive]
     Exposed {
@@ -55,7 +55,7 @@ pub enum ConfigError {
     },
     /// The operating system has refused a thread, or its file descriptors.
     #[error(
-        "cannot start {count} threads for etcd clients: {source}; lower `--etcd-threads`, or \
+        "cannot start {count} threads for etcd clients: {source}; lower SKIFF_ETCD_THREADS, or \
          raise the limits on threads and open files"
     )]
     #[non_exhaustive]

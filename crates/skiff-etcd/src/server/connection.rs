@@ -130,6 +130,8 @@ impl Shared {
         turns: &Turns,
     ) -> Result<(), Refusal> {
         let mut closing = self.closing.clone();
+        let is_own_address = socket.local_addr().is_ok_and(|own| own.ip() == from.ip());
+        let is_remote = !is_own_address && !from.ip().to_canonical().is_loopback();
         let Opened { stream, credential, is_http2 } = tokio::select! {
             biased;
             admitted = self.admit(socket, scheme) => match admitted? {
@@ -148,6 +150,7 @@ impl Shared {
             role,
             label,
             has_certificate: matches!(credential, Credential::Certificate(_)),
+            needs_login: is_remote && self.security.needs_login(),
             common_name: credential.common_name(),
             evict: Arc::default(),
         });

@@ -130,7 +130,7 @@ impl Listener {
         format!("{}://{}", self.scheme(shared), self.address)
     }
 
-    /// Warns if the TLS options protect this listener less than an operator may assume.
+    /// Warns if the TLS options protect this listener otherwise than an operator may assume.
     pub(super) fn warn_if_open(&self, security: &Security) {
         let address = self.address;
         if self.endpoint.scheme == Some(Scheme::Http) {
@@ -138,9 +138,12 @@ impl Listener {
                 tracing::warn!(target: LOG_TARGET, %address,
                     "an http:// listener bypasses TLS, so its etcd clients need no certificate; use https:// unless that is intended");
             }
-        } else if security.is_open_by_default() && !address.ip().is_loopback() {
+        } else if security.needs_login() && !address.ip().is_loopback() {
             tracing::warn!(target: LOG_TARGET, %address,
-                "etcd clients are not authenticated, so anyone who connects has the admin role; set `--trusted-ca-file` or `--etcd-anonymous`");
+                "etcd clients on other hosts are served only while authentication is enabled; to serve them without it, set `--trusted-ca-file` or `--etcd-anonymous`");
+        } else if security.identifies_no_client() && !address.ip().is_loopback() {
+            tracing::warn!(target: LOG_TARGET, %address,
+                "etcd clients need no certificate, so anyone who connects has full access unless authentication is enabled; set `--trusted-ca-file`, or run `etcdctl auth enable`");
         }
     }
 }

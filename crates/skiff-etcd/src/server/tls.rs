@@ -78,11 +78,17 @@ impl Security {
         self.current.borrow().is_some()
     }
 
-    /// Whether clients without a certificate have the admin role, although no option asks for that.
-    pub(super) fn is_open_by_default(&self) -> bool {
+    /// Whether the port has a certificate, but no option says who may use it.
+    pub(super) fn identifies_no_client(&self) -> bool {
         let current = self.current.borrow();
         self.config.anonymous.is_none()
             && current.as_ref().is_some_and(|loaded| loaded.verifier.is_none())
+    }
+
+    /// Whether clients on other hosts are served only while they must log in.
+    pub(super) fn needs_login(&self) -> bool {
+        let is_accepted = self.config.insecure || self.config.serves_unidentified_clients;
+        self.identifies_no_client() && !is_accepted
     }
 
     /// Whether some listener refuses a client without a certificate, or gives it less than the

@@ -19,13 +19,13 @@ use tokio::{
     runtime::Handle,
     sync::mpsc,
     task::{spawn_blocking, yield_now},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tonic::Code;
 
 use super::{INLINE_KEYS_MAX, Messages, Output, Service, User, blocking};
 use crate::{
-    Export, SnapshotFormat, Store,
+    Export, LOG_TARGET, SnapshotFormat, Store,
     error::Error,
     key_range::KeyRange,
     proto::{
@@ -187,14 +187,32 @@ impl Service {
     pub(super) async fn snapshot(&self, user: &User, output: Output) -> Result<Messages, Error> {
         let turn = Arc::clone(&self.downloads).try_acquire_owned();
         let turn = turn.map_err(|_| Error::TooManyRequests)?;
-        let store = self.backend.latest().await?;
+        let latest = self.latest_with_leader().await?;
+        let is_local = latest.is_none();
+        let store = match latest {
+            Some(store) => store,
+            None => self.backend.local().await?,
+        };
         store.auth().grants(user)?.root()?;
+        if is_local {
+            tracing::warn!(
+                target: LOG_TARGET, revision = store.revision(),
+                "there is no leader, so the snapshot has only the writes that this member has applied"
+            );
+        }
         let node = self.backend.node.clone();
         let header = self.backend.header(store.revision());
         Ok(match self.settings.snapshot_format {
             SnapshotFormat::Skiff => download(output, |chunks| async move {
                 let (writer, reader) = tokio::io::duplex(CHUNK_BYTES);
-                let backup = async { node.backup_to(writer).await.map_err(failed) };
+                let backup = async {
+                    let written = if is_local {
+                        node.backup_local_to(writer).await
+                    } else {
+                        node.backup_to(writer).await
+                    };
+                    written.map_err(failed)
+                };
                 let blobs = Blobs { chunks, header, remaining: 0 };
                 tokio::try_join!(backup, blobs.forward(reader)).map(|_| drop(turn))
             }),
@@ -210,6 +228,24 @@ impl Service {
                 })
             }),
         })
+    }
+
+    /// The store with every acknowledged write; `None` if the node has no leader even after the time
+    /// for an election. A snapshot of the survivor is the first step of etcd's own recovery.
+    async fn latest_with_leader(&self) -> Result<Option<Store>, Error> {
+        let node = &self.backend.node;
+        let has_no_leader = async {
+            sleep(node.options().max_election_timeout).await;
+            node.watch().wait_for(|status| status.leader.is_none()).await;
+        };
+        tokio::select! {
+            biased;
+            latest = self.backend.latest() => match latest {
+                Err(_) if node.leader().is_none() => Ok(None),
+                latest => latest.map(Some),
+            },
+            () = has_no_leader => Ok(None),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use super::{
     invitations,
 };
 use crate::{
-    LOG_TARGET, Retention, Scheme, SnapshotFormat, Store,
+    LOG_TARGET, OptionNames, Retention, Scheme, SnapshotFormat, Store,
     error::Error,
     proto::{ClientUrls, CompactionRequest, Publish, Secrets, auth_change::Change, command::Kind},
     store::{FROM_BACKUP, RESTORE_BUMP_MAX, ROOT},
@@ -52,6 +52,7 @@ pub(crate) struct Settings {
     pub(crate) token_lifetime: Option<Duration>,
     pub(crate) compaction_interval: Option<Duration>,
     pub(crate) trusts_whole_peer_ca: bool,
+    pub(crate) option_names: OptionNames,
     pub(crate) snapshot_format: SnapshotFormat,
 }
 

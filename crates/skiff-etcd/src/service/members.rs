@@ -27,13 +27,21 @@ const URL_BYTES_MAX: usize = 512;
 /// A learner that is not promoted within this time counts as lagging. etcdctl waits for 5 s.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
 
+fn parse_url(url: &str) -> Option<Address> {
+    let (scheme, address) = url.split_once("://").filter(|_| url.len() <= URL_BYTES_MAX)?;
+    let is_known = ["http", "https", "skiff"].contains(&scheme);
+    address.parse().ok().filter(|_| is_known)
+}
+
+/// Whether a URL of `one` has the same address as a URL of `other`.
+fn share_address(one: &[String], other: &[String]) -> bool {
+    let address = |url: &String| Some(parse_url(url)?.as_str().to_ascii_lowercase());
+    let taken: Vec<String> = other.iter().filter_map(address).collect();
+    one.iter().filter_map(address).any(|address| taken.contains(&address))
+}
+
 /// The address to invite. A Skiff node has only one: that of its first URL outside loopback.
 fn address_of(urls: &[String]) -> Option<Address> {
-    let parse = |url: &String| {
-        let (scheme, address) = url.split_once("://").filter(|_| url.len() <= URL_BYTES_MAX)?;
-        let is_known = ["http", "https", "skiff"].contains(&scheme);
-        address.parse::<Address>().ok().filter(|_| is_known)
-    };
     let is_loopback = |address: &Address| {
         address.host().eq_ignore_ascii_case("localhost")
             || address.ip().is_some_and(|ip| ip.is_loopback())
@@ -41,7 +49,7 @@ fn address_of(urls: &[String]) -> Option<Address> {
     if urls.len() > URLS_MAX {
         return None;
     }
-    let addresses: Vec<Address> = urls.iter().map(parse).collect::<Option<_>>()?;
+    let addresses: Vec<Address> = urls.iter().map(|url| parse_url(url)).collect::<Option<_>>()?;
     addresses.into_iter().min_by_key(is_loopback)
 }
 
@@ -60,12 +68,36 @@ fn not_in_sync() -> Error {
     Error::other(Code::FailedPrecondition, text)
 }
 
+/// Whether a member is this node, or is connected to it.
+fn is_reachable(member: &MemberStatus, roster: &Roster) -> bool {
+    let mut connected = roster.status.peers.iter().filter(|peer| peer.connected);
+    member.node == roster.status.node
+        || connected.any(|peer| peer.id.as_ref() == Some(&member.name))
+}
+
 /// Whether a learner runs, and has once caught up: only then does it publish its client URLs.
 fn has_started(learner: &MemberStatus, roster: &Roster) -> bool {
-    let mut connected = roster.status.peers.iter().filter(|peer| peer.connected);
-    let is_reachable = learner.node == roster.status.node
-        || connected.any(|peer| peer.id.as_ref() == Some(&learner.name));
-    is_reachable && !roster.store.client_urls(&learner.name).is_empty()
+    is_reachable(learner, roster) && !roster.store.client_urls(&learner.name).is_empty()
+}
+
+/// Refuses to remove a voter if the reachable ones would be no quorum afterwards. The leader would
+/// refuse that too, but only after waiting for the absent voters for longer than etcdctl does.
+fn check_quorum_without(removed: &MemberStatus, roster: &Roster) -> Result<(), Error> {
+    let is_voter = |member: &&MemberStatus| member.role() == MemberRole::Voter;
+    let remaining =
+        roster.status.members.iter().filter(is_voter).filter(|it| it.node != removed.node);
+    let (present, absent): (Vec<_>, Vec<_>) = remaining.partition(|it| is_reachable(it, roster));
+    if !is_voter(&removed) || absent.is_empty() || present.len() > absent.len() {
+        return Ok(());
+    }
+    let names: Vec<String> = absent.iter().map(|member| format!("`{}`", member.name)).collect();
+    let reason = format_args!(
+        "etcdserver: unhealthy cluster: without `{}`, the quorum would need {}, which this member \
+         cannot reach; start or remove the unreachable members first",
+        removed.name,
+        names.join(" or ")
+    );
+    Err(Error::other(Code::Unavailable, reason))
 }
 
 /// Promotes a learner soon or not at all. Skiff would otherwise promote it whenever it has caught up,
@@ -127,13 +159,13 @@ impl Service {
             cluster_id: roster.cluster_id,
             ..Reservation::default()
         };
-        if roster.status.members.iter().any(|member| reservation.has_address(&member.address)) {
+        let mut members = roster.list(self.settings.peer_scheme);
+        if members.iter().any(|member| share_address(&peer_ur_ls, &member.peer_ur_ls)) {
             return Err(Rejection::PeerUrlExists.into());
         }
         let outcome = self.backend.execute(user, Kind::Reserve(reservation)).await?;
         // A further read could fail, although the call has taken effect.
         let member = Member { id, peer_ur_ls, is_learner, ..Member::default() };
-        let mut members = roster.list(self.settings.peer_scheme);
         members.push(member.clone());
         let header = self.backend.header(outcome.revision);
         Ok(MemberAddResponse { header, member: Some(member), members })
@@ -178,6 +210,9 @@ impl Service {
             self.backend.execute(user, Kind::ChangeReservation(cancel)).await?;
         }
         let Some(member) = roster.find(id) else { return Ok(response) };
+        if !is_waiting {
+            check_quorum_without(member, &roster)?;
+        }
         match self.backend.node.remove(&member.name).await {
             Ok(()) => Ok(response),
             // The cancellation stands, so the leader removes the member, or has done so.

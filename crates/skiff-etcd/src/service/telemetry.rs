@@ -5,11 +5,13 @@
 use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
-use skiff::{Address, Condition, Impact, Role, Status};
+use skiff::{Condition, Impact, Role};
 use tokio::time::sleep;
 
-use super::{Backend, Settings, VERSION, call_metrics::described_counter, roster::Roster};
-use crate::{Store, proto::AlarmType, store::DEFAULT_QUOTA};
+use super::{
+    Backend, Settings, VERSION, call_metrics::described_counter, peer_port, roster::Roster,
+};
+use crate::{OptionNames, Store, proto::AlarmType, store::DEFAULT_QUOTA};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const CORRUPT: &str = "etcd-alarm-corrupt";
@@ -18,7 +20,11 @@ pub(super) async fn run(backend: &Backend, settings: &Settings) {
     describe_gauge!("etcd_server_version", "1, with the release whose API is served as a label");
     gauge!("etcd_server_version", "server_version" => VERSION).set(1);
     // A read of the store can wait, for example while a restarted node has no leader.
-    tokio::join!(follow_store(backend, settings), follow_node(backend), count_leaders(backend));
+    tokio::join!(
+        follow_store(backend, settings),
+        follow_node(backend, settings),
+        count_leaders(backend)
+    );
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
@@ -38,8 +44,10 @@ async fn count_leaders(backend: &Backend) {
     }
 }
 
-async fn follow_node(backend: &Backend) {
+async fn follow_node(backend: &Backend, settings: &Settings) {
     loop {
+        // A migration to TLS changes the rule.
+        peer_port::guard(&backend.node, settings);
         let status = backend.node.status().await;
         set("etcd_server_has_leader", "1 if a leader is known", status.leader.is_some());
         set("etcd_server_is_leader", "1 on the leader", status.role() == Role::Leader);
@@ -97,63 +105,16 @@ async fn follow_store(backend: &Backend, settings: &Settings) {
                 "The compacted revision",
                 store.compacted(),
             );
-            let mut conditions = conditions(&store, quota);
-            let roster = backend.roster(store).await;
-            count_disconnections(&roster);
-            if let Some(protection) = protection(&roster.store, settings) {
-                conditions.extend(open_peer_port(&roster.status, protection));
-            }
-            if settings.trusts_whole_peer_ca && roster.store.auth().secrets().is_some() {
-                conditions.push(open_peer_ca());
-            }
+            let mut conditions = conditions(&store, quota, settings);
+            conditions.extend(peer_port::condition(&backend.node, &store, settings));
+            count_disconnections(&backend.roster(store).await);
             backend.node.report("etcd store", conditions);
         }
         sleep(INTERVAL).await;
     }
 }
 
-/// What the etcd port demands of its clients; `None` if it lets anyone do everything.
-fn protection(store: &Store, settings: &Settings) -> Option<&'static str> {
-    if store.auth().secrets().is_some() {
-        Some("etcd clients must log in")
-    } else if *settings.is_restricted.borrow() {
-        Some("the etcd port restricts clients without a certificate")
-    } else {
-        None
-    }
-}
-
-fn open_peer_port(status: &Status, protection: &str) -> Option<Condition> {
-    let is_open = status.tls.as_ref().is_none_or(|tls| tls.mode != "require");
-    let problem = format!(
-        "{protection}, but the peer port accepts plaintext connections, which can take a backup, \
-         join the cluster or remove members"
-    );
-    (is_open && status.address.parse::<Address>().is_ok()).then(|| {
-        Condition::new(
-            "etcd-peer-port-open",
-            Impact::Warning,
-            problem,
-            "start the nodes with `--tls`, or with `--peer-cert-file`, `--peer-key-file` and \
-             `--peer-trusted-ca-file`",
-        )
-    })
-}
-
-fn open_peer_ca() -> Condition {
-    Condition::new(
-        "etcd-peer-port-open",
-        Impact::Warning,
-        "etcd clients must log in, but any certificate of the peers' CA for servers and clients can \
-         take a backup on the peer port",
-        "name the members' certificates with `--peer-cert-allowed-cn` or \
-         `--peer-cert-allowed-hostname`",
-    )
-}
-
-fn conditions(store: &Store, quota: u64) -> Vec<Condition> {
-    const FREE: &str = "delete keys and run `etcdctl compact REVISION`, or raise `--etcd-quota`. \
-                        `--etcd-keep-history` compacts automatically";
+fn conditions(store: &Store, quota: u64, settings: &Settings) -> Vec<Condition> {
     const DISARM: &str = "remove its cause, then run `etcdctl alarm disarm`";
     let alarms = store.alarms();
     let used = store.used_bytes();
@@ -174,6 +135,11 @@ fn conditions(store: &Store, quota: u64) -> Vec<Condition> {
         return conditions;
     };
     let problem = format!("the etcd quota is {state}: {used} of {quota} bytes are used");
-    conditions.push(Condition::new(code, impact, problem, FREE));
+    let OptionNames { quota: quota_option, retention } = settings.option_names;
+    let remedy = format!(
+        "delete keys and run `etcdctl compact REVISION`, or raise `{quota_option}`. `{retention}` \
+         compacts automatically"
+    );
+    conditions.push(Condition::new(code, impact, problem, remedy));
     conditions
 }

@@ -91,6 +91,10 @@ impl StateMachine for Store {
         Some((LogTime(due), Kind::Tick(Empty {}).into()))
     }
 
+    fn requires_login(&self) -> bool {
+        self.auth.secrets().is_some()
+    }
+
     fn frees_space(command: &Command) -> bool {
         let is_put = |request: &Request| matches!(request, Request::RequestPut(_));
         match &command.kind {
