@@ -38,6 +38,7 @@ const STARTUP_MS: u64 = 2_000;
 
 /// The findings that an election, a restart or a burst of load can cause for a moment.
 const TRANSIENT: &[&str] = &[
+    "address-outdated",
     "address-unreachable",
     "disk-slow",
     "member-down",
@@ -106,7 +107,11 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
         None => {}
     }
     let survey = &own;
-    let Some(cluster) = Cluster::new(survey) else { return availability::without_members(survey) };
+    let Some(cluster) = Cluster::new(survey) else {
+        let mut findings = conditions::check(survey);
+        findings.retain(|finding| finding.code == "etcd-move-waiting");
+        return if findings.is_empty() { availability::without_members(survey) } else { findings };
+    };
     replication::diverged(&cluster, &mut findings);
     storage::check(&cluster, &mut findings);
     access::refusals(&cluster, &mut findings);

@@ -57,42 +57,6 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where etcd keeps its files in a data directory.
-pub(crate) const ETCD_FILES: &str = "member";
-/// Where those files are from the start of their import until the node is a member.
-pub(crate) const IMPORTING_FILES: &str = "member.importing";
-
-/// Whether `dir` has files under etcd's own name.
-pub(crate) fn has_etcd_files(dir: &Path) -> bool {
-    ["wal", "snap"].iter().any(|name| dir.join(ETCD_FILES).join(name).exists())
-}
-
-/// Refuses a directory with data of etcd, for a command that cannot import it. A node would ignore
-/// those files, which looks like the loss of all keys or of a restore.
-pub(crate) fn check_no_etcd_files(dir: &Path) -> Result<(), Failure> {
-    if has_etcd_files(dir) && dir.join("IDENTITY").exists() {
-        return Err(two_stores(dir));
-    }
-    if has_etcd_files(dir) || dir.join(IMPORTING_FILES).is_dir() {
-        return Err(Failure::failed(format!(
-            "{} is a data directory of etcd, and was not changed; start `skiff etcd` with etcd's \
-             settings, which imports it",
-            dir.display()
-        )));
-    }
-    Ok(())
-}
-
-/// The error for a directory with the data of both etcd and Skiff.
-pub(crate) fn two_stores(dir: &Path) -> Failure {
-    Failure::failed(format!(
-        "{} holds two stores, and was not changed: etcd's in `{ETCD_FILES}`, and Skiff's in the other \
-         files. To keep Skiff's, move `{ETCD_FILES}` out of the directory. To import etcd's, as after \
-         a restore, move everything else out, on every member",
-        dir.display()
-    ))
-}
-
 /// Whether `dir` belongs to a node or to a host of groups, which need not be running.
 pub(crate) fn is_data_directory(dir: &Path) -> bool {
     // A running node may have lost that file.

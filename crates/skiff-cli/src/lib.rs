@@ -10,6 +10,7 @@ mod connect;
 mod diagnosis;
 mod encoding;
 mod error;
+mod etcd_layout;
 mod etcd_mode;
 mod filesystem;
 mod group_copy;

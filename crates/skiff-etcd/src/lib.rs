@@ -30,8 +30,10 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    config::{Endpoint, Scheme, TlsPolicy, TlsVersion},
-    migration::{DirectoryError, DirectoryImport, FormerMember, WalSummary},
+    config::{Endpoint, OptionNames, Scheme, TlsPolicy, TlsVersion},
+    migration::{
+        DirectoryError, DirectoryImport, FormerMember, FormerMembers, LogEntry, WalSummary,
+    },
 };
 
 const LOG_TARGET: &str = "skiff::etcd";

@@ -9,12 +9,15 @@
 //! | `alarm` | A message for each, as the key |
 //! | `members` | A JSON object for each, by ID |
 //!
-//! `directory` reads such a database from etcd's data directory, and checks it against the `wal`.
+//! `directory` reads such a database from etcd's data directory. The `wal` there shows who the
+//! `members` are, and its `replay` shows whether the database lacks a write.
 
 mod bolt;
 mod directory;
 mod export;
 mod import;
+mod members;
+mod replay;
 mod wal;
 
 use std::io;
@@ -22,10 +25,11 @@ use std::io;
 use thiserror::Error;
 
 pub use self::{
-    directory::{DirectoryError, DirectoryImport, FormerMember},
+    directory::{DirectoryError, DirectoryImport},
     export::Export,
     import::Import,
-    wal::WalSummary,
+    members::{FormerMember, FormerMembers},
+    wal::{LogEntry, WalSummary},
 };
 
 /// The rows of `meta` that hold a compacted revision. The second may be ahead.

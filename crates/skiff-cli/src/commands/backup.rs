@@ -71,7 +71,7 @@ pub(crate) struct Backup {
     local: bool,
     /// Without a running node: back up the snapshot and log in this data directory. Only for the
     /// key-value and etcd stores, whose data must fit in memory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_parser = crate::etcd_layout::data_dir_parser(), value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     nodes: Nodes,

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Init {
     /// Data directory of the first node; created if it does not exist
-    #[arg(long, conflicts_with = "config", value_name = "DIR")]
+    #[arg(long, conflicts_with = "config", value_parser = crate::etcd_layout::data_dir_parser(), value_name = "DIR")]
     data_dir: PathBuf,
     /// Node name. Default: the name in the certificate, or else generated
     #[arg(long, value_name = "NAME")]
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: Init, node_file: Option<&NodeFile>) -> Result<(), 
     let dir = &args.data_dir;
     let cluster = names.cluster.as_deref().unwrap_or("skiff");
     filesystem::check_directory(dir)?;
-    filesystem::check_no_etcd_files(dir)?;
+    crate::etcd_layout::Layout(dir.to_owned()).check_no_etcd_files()?;
     filesystem::kind(dir)?;
     let _owner = filesystem::KeepOwner::of(dir);
     let admission = skiff::Admission::from(args.admission);

@@ -31,6 +31,7 @@ use crate::{
     },
     config::NodeFile,
     error::Failure,
+    etcd_layout::Layout,
     filesystem::KeepOwner,
     group_copy::{GroupCopy, group_dir},
     machine::{Machine, database_file, has_stub, missing_state, only_copy},
@@ -40,7 +41,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
     /// The data directory of a stopped node
-    #[arg(conflicts_with = "config")]
+    #[arg(conflicts_with = "config", value_parser = crate::etcd_layout::data_dir_parser())]
     dir: PathBuf,
     /// In a host's directory, the group to recover
     #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER", conflicts_with_all = ["id", "cluster", "clear_lost_mark", "clear_superseded_mark"])]
@@ -253,6 +254,15 @@ fn report(
     if args.group.is_some() {
         output::line(
             "start the host and the group; then delete the old replicas on other hosts, and add empty ones",
+        );
+        return Ok(());
+    }
+    if Layout::around(&args.dir).is_some() {
+        output::line(
+            "start it:     its service, with etcd's settings as before\n\
+             add each:     etcdctl member add NAME --peer-urls=URL\n\
+             start others: with the settings that etcdctl prints, after deleting their `member` \
+             directories",
         );
         return Ok(());
     }

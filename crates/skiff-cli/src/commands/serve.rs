@@ -56,6 +56,7 @@ use self::{
 use crate::{
     config::{self, Config, Engine, Flags, Serve},
     error::Failure,
+    etcd_layout::Layout,
     etcd_mode::EtcdMode,
     filesystem,
     logging::{self, Profile},
@@ -91,7 +92,7 @@ pub(crate) async fn run(
     let tls = check::load_tls(&config)?;
     check::check_options(&config, tls.as_ref())?;
     if let Some(dir) = config.args.data_dir.as_ref().filter(|_| etcd_mode.is_none()) {
-        filesystem::check_no_etcd_files(dir)?;
+        Layout(dir.clone()).check_no_etcd_files()?;
     }
     check::describe_storage(&config.args)?;
     check::check_exposure(&config.args).await?;
@@ -117,7 +118,11 @@ pub(crate) async fn run(
     reloads.handle(move || reloader.reload())?;
     match (etcd, config.args.engine, &config.args.data_dir) {
         (Some(mut etcd), ..) => {
-            process::check_etcd_quota(etcd.quota);
+            if etcd_mode.is_some() {
+                etcd.option_names = skiff_etcd::OptionNames::ETCD;
+                etcd.serves_unidentified_clients = true;
+            }
+            process::check_etcd_quota(&etcd);
             etcd.metrics = Some(recorder::render);
             etcd.trusts_whole_peer_ca =
                 config.args.peer_files.is_set() && !config.args.peer_rules.names_holders();
@@ -133,9 +138,13 @@ pub(crate) async fn run(
                 }
                 Ok(server.serve_until(node, async { drain.await.unwrap_or(()) }).await?)
             };
-            let front_end = async |node: Node<_>, drain| match &etcd_mode {
-                Some(mode) => mode.accompany(&node, serve_clients(node.clone(), drain)).await,
-                None => serve_clients(node, drain).await,
+            let front_end = async |node: Node<_>, drain, notifier: &Notifier| {
+                let serving = serve_clients(node.clone(), drain);
+                let Some(mode) = &etcd_mode else {
+                    notifier.send(ServiceState::Ready);
+                    return serving.await;
+                };
+                mode.accompany(&node, serving, || notifier.send(ServiceState::Ready)).await
             };
             if let Some(mode) = &etcd_mode {
                 mode.prepare_directory(&config.args)?;
@@ -147,24 +156,35 @@ pub(crate) async fn run(
             let cache = usize::try_from(config.args.engine_cache).unwrap_or(usize::MAX);
             let machine =
                 || engine::redb(dir, cache).snapshots_on_demand(config.args.snapshots_on_demand);
-            serve(&config, reloaded, tls.as_ref(), machine, async |_, _| Ok(()), None).await
+            serve(&config, reloaded, tls.as_ref(), machine, no_front_end, None).await
         }
-        _ => {
-            serve(&config, reloaded, tls.as_ref(), engine::memory, async |_, _| Ok(()), None).await
-        }
+        _ => serve(&config, reloaded, tls.as_ref(), engine::memory, no_front_end, None).await,
     }
 }
 
 /// Completes when a front end should finish its requests and return.
 type Drain = oneshot::Receiver<()>;
 
+async fn no_front_end<M: Snapshots>(
+    _: Node<M>,
+    _: Drain,
+    notifier: &Notifier,
+) -> Result<(), Failure> {
+    notifier.send(ServiceState::Ready);
+    Ok(())
+}
+
 /// `front_end` serves further clients of each node that is started, until that node stops.
+///
+/// It also reports that the process is ready, normally at once: all ports and the directory are open
+/// by then. Waiting for a quorum would block the start of the first node, and that of a node that
+/// waits to be added.
 async fn serve<M: Snapshots>(
     config: &Config,
     reloaded: watch::Receiver<Arc<Config>>,
     tls: Option<&Tls>,
     machine: impl Fn() -> Builder<M>,
-    front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
+    front_end: impl AsyncFn(Node<M>, Drain, &Notifier) -> Result<(), Failure>,
     etcd: Option<Arc<skiff_etcd::Server>>,
 ) -> Result<(), Failure> {
     let args = &config.args;
@@ -242,7 +262,7 @@ async fn run_node<M: Snapshots>(
     args: &Serve,
     tls: Option<&Tls>,
     builder: Builder<M>,
-    front_end: impl AsyncFn(Node<M>, Drain) -> Result<(), Failure>,
+    front_end: impl AsyncFn(Node<M>, Drain, &Notifier) -> Result<(), Failure>,
     current: &watch::Sender<Option<Node<M>>>,
     notifier: &Notifier,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
@@ -270,14 +290,12 @@ async fn run_node<M: Snapshots>(
         describe_address(&node),
         describe_tls(tls),
     ));
-    // All ports and the directory are open. Waiting for a quorum would block the start of the
-    // first node, and that of a node that waits to be added.
-    notifier.send(ServiceState::Ready);
     // Each of these channels signals by being closed. At shutdown the front end finishes its
     // requests first, because they need the node.
     let (request_drain, drain) = oneshot::channel();
     let (report_drained, drained) = oneshot::channel::<()>();
-    let served = async { front_end(node.clone(), drain).await.map(|()| drop(report_drained)) };
+    let served =
+        async { front_end(node.clone(), drain, notifier).await.map(|()| drop(report_drained)) };
     let drain = async {
         drop(request_drain);
         let _closed = drained.await;

@@ -74,6 +74,7 @@ struct Take {
 #[derive(Args, Debug)]
 pub(super) struct Inspect {
     /// Snapshot file, backup file, pipe or data directory, or `-` for stdin
+    #[arg(value_parser = crate::etcd_layout::data_dir_parser())]
     path: PathBuf,
     /// Print one JSON object per line
     #[arg(long)]

@@ -83,7 +83,7 @@ pub(crate) struct EtcdArgs {
     #[arg(long, value_enum, value_name = "FORMAT", hide_short_help = true)]
     etcd_snapshot_format: Option<Format>,
     /// Role of etcd clients without a certificate. Default: they are refused with --tls or
-    /// --trusted-ca-file, and admin otherwise
+    /// --trusted-ca-file. Otherwise admin, but for other hosts only with users or --insecure
     #[arg(long, value_enum, value_name = "ROLE")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     etcd_anonymous: Option<AnonymousRole>,
@@ -264,7 +264,7 @@ impl EtcdArgs {
         policy.max_version = self.tls_max_version.unwrap_or(policy.max_version);
         policy.cipher_suites.clone_from(&self.cipher_suites);
         policy.allowed_hostnames.clone_from(&self.client_cert_allowed_hostname);
-        config.quota = self.etcd_quota.unwrap_or(config.quota);
+        config.quota = self.quota();
         config.progress_interval = self.etcd_progress_interval.unwrap_or(config.progress_interval);
         config.restore_bump = self.etcd_restore_bump.unwrap_or(config.restore_bump);
         config.max_request_bytes = self.etcd_max_request_bytes.unwrap_or(config.max_request_bytes);
@@ -286,6 +286,10 @@ impl EtcdArgs {
             AnonymousRole::Admin => Role::Admin,
         });
         Ok(Some(config))
+    }
+
+    pub(crate) fn quota(&self) -> u64 {
+        self.etcd_quota.unwrap_or(Config::DEFAULT_QUOTA)
     }
 
     /// Whether a listener serves plaintext whatever the TLS options.

@@ -82,7 +82,7 @@ pub(crate) struct Serve {
     pub(crate) advertise: Option<Address>,
     /// Data directory; created if it does not exist
     #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR", value_hint = ValueHint::DirPath)]
-    #[arg(help_heading = NODE)]
+    #[arg(help_heading = NODE, value_parser = crate::etcd_layout::data_dir_parser())]
     pub(crate) data_dir: Option<PathBuf>,
     /// Comma-separated addresses of all nodes in the cluster.
     ///

@@ -43,7 +43,8 @@ fn rules() -> Vec<(&'static str, Rule)> {
         ("etcd-ca-revoked", Specific("cp NEW_FILE TRUSTED_CA_FILE".into())),
         ("etcd-certificate-expired", Specific("cp NEW_FILE CERT_FILE".into())),
         ("etcd-certificate-expiring", Specific("cp NEW_FILE CERT_FILE".into())),
-        ("etcd-peer-port-open", Specific("skiff serve --help".into())),
+        ("etcd-move-waiting", Specific(SameNodes("skiff status"))),
+        ("etcd-peer-port-open", Specific(SameNodes("skiff status"))),
         ("etcd-quota-low", Specific("etcdctl compact REVISION".into())),
         ("etcd-quota-reached", Specific("etcdctl compact REVISION".into())),
         (

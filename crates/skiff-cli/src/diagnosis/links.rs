@@ -29,6 +29,10 @@ pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<F
             && !is_explained(&causes, member.name)
     };
     let members: Vec<_> = cluster.members.iter().filter(is_checked).collect();
+    if let Some(finding) = outdated_addresses(cluster, &members) {
+        findings.push(finding);
+        return;
+    }
     let mut undiallable = Vec::new();
     for member in &members {
         let finding = unreachable_address(cluster, member, &members);
@@ -76,6 +80,27 @@ pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<F
 
 /// A description of a broken link, and the names at its ends.
 type Broken<'a> = (String, [&'a String; 2]);
+
+/// Members that have moved while no leader could record that, so that no other member finds them.
+fn outdated_addresses(cluster: &Cluster<'_>, members: &[&Member<'_>]) -> Option<Finding> {
+    let mut moves = Vec::new();
+    for member in members {
+        let recorded = &member.entry.address;
+        let current = member.status.map_or(recorded, |status| &status.address);
+        let is_found = members.iter().any(|other| hears(cluster, other, member) == Some(true));
+        if current != recorded && !current.is_empty() && !is_found && members.len() > 1 {
+            moves.push(format!(
+                "`{}` answers at {current}, but is known at {recorded}",
+                member.name
+            ));
+        }
+    }
+    let problem = format!("members have moved, and find no other member: {}", moves.join("; "));
+    let remedy = "restart the members with their current addresses in their peer lists; under \
+                  etcd's command line, that list is --initial-cluster";
+    let remedy = cluster.survey.remedy(remedy, Command::Serve("--peers ADDRESSES"));
+    (!moves.is_empty()).then(|| Finding::warning("address-outdated", problem, remedy))
+}
 
 /// A member that is connected only through the connections that it opened itself.
 fn unreachable_address(

@@ -87,6 +87,24 @@ fn secure(all: &mut [Value], certificate: i64, ca: i64) {
 }
 
 #[test]
+fn members_that_have_all_moved_are_not_taken_for_a_partition() {
+    let moved = |all: &mut Vec<Value>| {
+        for status in all {
+            status["address"] = json!(format!("new-{}", status["id"].as_str().unwrap()));
+            status["state"] = json!("follower");
+            status["leader"] = Value::Null;
+            for peer in status["peers"].as_array_mut().unwrap() {
+                peer["connected"] = json!(false);
+                peer["address_reachable"] = json!(false);
+            }
+        }
+    };
+    assert_eq!(codes(moved), ["address-outdated"]);
+    // The leader records the address of a member that it hears.
+    assert_eq!(codes(|all| all[1]["address"] = json!("new-b")), [""; 0]);
+}
+
+#[test]
 fn normal_operation_is_healthy() {
     assert_eq!(codes(|_| ()), [""; 0]);
     assert_eq!(codes(|all| *all = healthy(&["a"])), [""; 0]);

@@ -1,4 +1,4 @@
-//! Finds the data directory of a service that was written for Bitnami's image of etcd.
+//! Adapts to a service that was written for Bitnami's image of etcd.
 //!
 //! That image sets the directory itself, so such a service names none, and mounts its volume below
 //! `/bitnami`. In etcd's default directory, the data would be lost with the container.
@@ -30,9 +30,28 @@ pub(super) fn choose_directory(input: &mut Input, root: &Path) {
     ));
 }
 
+/// That image also listens on all addresses, so such a service may name no listener.
+pub(super) fn check_listeners(input: &mut Input) {
+    if input.get("listen-client-urls").is_none() {
+        input.warnings.push(format!(
+            "{VARIABLE} is a setting of Bitnami's image, but this node listens only on localhost; \
+             for other containers, set ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379"
+        ));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_without_a_listener_gets_a_warning() {
+        let mut input = Input::default();
+        check_listeners(&mut input);
+        input.values.insert("listen-client-urls", Value::by_default("http://0.0.0.0:2379"));
+        check_listeners(&mut input);
+        assert!(matches!(&input.warnings[..], [one] if one.contains("ETCD_LISTEN_CLIENT_URLS")));
+    }
 
     #[test]
     fn the_volume_is_used_if_it_exists_and_no_directory_is_named() {

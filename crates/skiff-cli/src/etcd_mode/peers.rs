@@ -72,7 +72,12 @@ pub(super) fn translate(
     out.set("admission", Value::by_default("invitation"));
     if stored.is_some() {
         out.set("no-bootstrap", Value::new("true", Source::Implied("the data directory")));
-        let note = "the data directory belongs to a cluster, so the initial cluster does not apply";
+        // If all members have moved at once, none finds another at its recorded address.
+        let addresses = initial_addresses(input);
+        if let Some(list) = input.get("initial-cluster").filter(|_| !addresses.is_empty()) {
+            out.set("peers", list.with(addresses.join(",")));
+        }
+        let note = "the data directory belongs to a cluster, so it keeps its members";
         out.notes.push(note.to_owned());
         return Ok(());
     }
@@ -92,25 +97,49 @@ pub(super) fn initial_addresses(input: &Input) -> Vec<String> {
 /// Replaces the initial cluster with the voters in etcd's data directory, as etcd would.
 ///
 /// The settings may be years old. With kubeadm, for example, those of the first member name no other,
-/// and that member would create a cluster of its own.
-pub(super) fn adopt_members(input: &mut Input, import: &DirectoryImport) {
+/// and that member would create a cluster of its own. A voter that has never started counts too, so
+/// the cluster never has fewer voters than etcd had.
+pub(super) fn adopt_members(input: &mut Input, import: &DirectoryImport) -> Result<(), Failure> {
     let source = Source::Implied("etcd's data directory");
+    let own_urls = Value::new(&import.own.peer_urls.join(","), source.clone());
+    check_advertised(input, &own_urls, import.other_voters.is_empty())?;
     input.values.insert("initial-cluster-state", Value::new("new", source.clone()));
-    let Some(own) = &import.own else { return };
     let mut items = Vec::new();
-    // A member that has never started has no data to import.
-    for voter in import.others.iter().filter(|one| !one.is_learner && !one.name.is_empty()) {
+    for (id, voter) in &import.other_voters {
         // Unlike a name, an ID is unique, and has no separator in it.
-        items.extend(voter.peer_urls.iter().map(|url| format!("{:x}={url}", voter.id)));
+        items.extend(voter.peer_urls.iter().map(|url| format!("{id:x}={url}")));
     }
     // A restore without options names `localhost`, so a sole member takes its URL from the settings.
-    let list = if items.is_empty() {
+    let list = if import.other_voters.is_empty() {
         DEFAULT_CLUSTER.to_owned()
     } else {
-        items.extend(own.peer_urls.iter().map(|url| format!("{}={url}", input.name().text)));
+        items.extend(own_urls.items().map(|url| format!("{}={url}", input.name().text)));
         items.join(",")
     };
     input.values.insert("initial-cluster", Value::new(&list, source));
+    Ok(())
+}
+
+/// Refuses an advertised URL that etcd has ignored since `etcdctl member update`. Skiff would move the
+/// member there, where no other member can reach it.
+fn check_advertised(input: &Input, recorded: &Value, is_sole_voter: bool) -> Result<(), Failure> {
+    let Some(flag) = input.get("initial-advertise-peer-urls") else { return Ok(()) };
+    let recorded_urls = Url::list(recorded).unwrap_or_default();
+    let is_recorded = |url: &Url| recorded_urls.iter().any(|one| one.to_dial() == url.to_dial());
+    if Url::list(flag)?.iter().any(is_recorded) {
+        return Ok(());
+    }
+    // A sole member's record is often the outdated one, unless the member listens there.
+    let listeners = Url::list(&input.get_or("listen-peer-urls", ""))?;
+    if is_sole_voter && !listeners.iter().any(is_recorded) {
+        return Ok(());
+    }
+    Err(flag.error(format_args!(
+        "etcd knows this member at {}, and ignores this setting, but Skiff would move the member to \
+         {}; set it to etcd's value. The data directory is unchanged",
+        quoted(&recorded.text),
+        quoted(&flag.text)
+    )))
 }
 
 /// The first URL that other hosts can reach, or else the first.

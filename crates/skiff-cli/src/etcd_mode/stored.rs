@@ -22,9 +22,8 @@ pub(super) struct Stored {
 impl Stored {
     /// `None` if the directory has never belonged to a cluster. An unreadable directory is left for
     /// the node to report.
-    pub(super) fn read(input: &Input) -> Option<Self> {
-        let dir = input.data_dir().text;
-        let found = inspect(&dir).ok()?;
+    pub(super) fn read(input: &Input, dir: &Path) -> Option<Self> {
+        let found = inspect(dir).ok()?;
         let identity = found.identity().ok()??;
         // This node was stopped while it waited for the other initial members.
         if is_waiting(identity) {
@@ -33,7 +32,7 @@ impl Stored {
         // Finding the address takes a pass over the log, so do that only if it is needed.
         let address = match input.get("initial-advertise-peer-urls") {
             Some(_) => None,
-            None => recorded_address(Path::new(&dir), identity.node),
+            None => recorded_address(dir, identity.node),
         };
         Some(Self { name: identity.name.clone(), cluster: identity.cluster.clone(), address })
     }

@@ -80,7 +80,7 @@ pub(super) const TABLE: &[Row] = &[
     Row {
         class: Class::Translated,
         names: "data-dir",
-        text: "`--data-dir`; the default is `NAME.etcd`",
+        text: "`--data-dir`, in its subdirectory `member/skiff`; the default is `NAME.etcd`",
     },
     Row {
         class: Class::Translated,
@@ -190,9 +190,9 @@ pub(super) const TABLE: &[Row] = &[
     Row { class: Class::Translated, names: "log-level", text: "`--log`" },
     Row { class: Class::Translated, names: "log-format", text: "`--log-format`" },
     Row {
-        class: Class::Refused(Harmless::Boolean(false)),
+        class: Class::Translated,
         names: "force-new-cluster?",
-        text: "stop the node, and run `skiff recover` on its directory",
+        text: "a recovery of this member as the only one, unless another member has a leader",
     },
     Row {
         class: Class::Refused(Harmless::Empty),

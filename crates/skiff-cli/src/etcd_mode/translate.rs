@@ -16,6 +16,7 @@ pub(super) fn translate(input: &Input, stored: Option<&Stored>) -> Result<Transl
     let mut out = Translation { warnings: input.warnings.clone(), ..Translation::default() };
     apply_classes(input, &mut out)?;
     out.set("data-dir", input.data_dir());
+    input.enabled("force-new-cluster")?;
     set_name("id", &input.name(), stored.map(|stored| &*stored.name), &mut out);
     let token = input.get_or("initial-cluster-token", "etcd-cluster");
     set_name("cluster", &token, stored.map(|stored| &*stored.cluster), &mut out);

@@ -1,9 +1,12 @@
 //! Details of file systems and processes on Linux, from `statfs` and `/proc`.
 
-use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 use procfs_core::{FromRead, LockType, Locks, Meminfo, ProcessCGroups, process::Status};
-use rustix::process::{Resource, getrlimit};
+use rustix::{
+    process::{Resource, getrlimit},
+    time::{ClockId, clock_gettime},
+};
 
 use super::MemoryLimit;
 
@@ -80,6 +83,11 @@ fn thread_switches(status: &Path) -> u64 {
 pub(crate) fn resident_memory(process: u32) -> u64 {
     let Ok(status) = Status::from_file(format!("/proc/{process}/status")) else { return 0 };
     status.vmrss.unwrap_or(0) * KIB
+}
+
+/// The CPU time that this process has used.
+pub(crate) fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 /// Whether this process ignores SIGHUP, or that is unknown.

@@ -71,3 +71,11 @@ pub(crate) const fn notify_service_manager(_state: super::ServiceState) -> io::R
 pub(crate) const fn is_stderr_journal() -> bool {
     false
 }
+
+/// The CPU time that this process has used.
+pub(crate) fn cpu_time() -> std::time::Duration {
+    let mut system = System::new();
+    let pid = Pid::from_u32(std::process::id());
+    system.refresh_processes(ProcessesToUpdate::Some(&[pid]), true);
+    std::time::Duration::from_millis(system.process(pid).map_or(0, Process::accumulated_cpu_time))
+}

@@ -1,10 +1,10 @@
 //! Signals, limits and permissions on Unix.
 
 use std::{
-    fs::{self, File},
+    fs::{self, DirBuilder, File},
     io,
     os::unix::{
-        fs::{FileExt, MetadataExt, fchown},
+        fs::{DirBuilderExt, FileExt, MetadataExt, fchown, lchown},
         process::CommandExt,
     },
     path::Path,
@@ -128,6 +128,18 @@ pub(crate) fn give_files_to_owner(
         if metadata.is_file() && metadata.uid() == 0 && is_only_link && is_ours {
             fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }
+    }
+    Ok(())
+}
+
+/// Creates a directory that only its owner can enter. If root creates it, it gets the owner of its
+/// parent, so that the service can still use it after a command was run with `sudo`.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(path)?;
+    let parent = path.join("..").metadata()?;
+    if geteuid().is_root() && parent.uid() != 0 {
+        // A container may lack the capability, and its root then remains the only user.
+        let _may_be_denied = lchown(path, Some(parent.uid()), Some(parent.gid()));
     }
     Ok(())
 }

@@ -81,3 +81,8 @@ pub(crate) fn give_files_to_owner(
 ) -> io::Result<()> {
     Ok(())
 }
+
+/// The directory inherits the access control list of its parent.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    std::fs::create_dir(path)
+}

@@ -4,7 +4,9 @@
 mod access;
 mod command_line;
 mod import;
+mod layout;
 mod listeners;
+mod lost_quorum;
 #[cfg(target_os = "linux")]
 mod memory;
 mod migration;

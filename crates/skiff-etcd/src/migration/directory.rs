@@ -4,6 +4,7 @@
 //! members of its cluster. Nothing here changes the directory.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     hash::Hasher,
     io::{self, BufReader, Write},
@@ -11,17 +12,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use bytes::Bytes;
-use serde::Deserialize;
 use thiserror::Error;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Export, Import, ImportError, WalSummary, bolt::Reader, corrupt};
+use super::{
+    Export, FormerMember, FormerMembers, Import, ImportError, WalSummary, bolt::Reader, corrupt,
+    members::parse_id, replay::missing_change,
+};
 
-/// A member applies the rest of its log only once it has a leader.
-const RESTART_ETCD: &str = "start etcd on all members, and stop them together with SIGTERM; or save a \
-                            snapshot of a running member, and restore it with `etcdutl snapshot \
-                            restore`";
+/// A member applies the rest of its log only once it has a leader, and etcd 3.4 records its index
+/// only with a change of keys.
+const RESTART_ETCD: &str = "start etcd on all members, put any key, and stop them together with \
+                            SIGTERM";
+const BY_SNAPSHOT: &str = "save a snapshot of a running member, restore it with `etcdutl snapshot \
+                           restore`, and start Skiff there";
 
 /// The content of etcd's data directory. Internal: it is not part of the API.
 #[derive(Clone, Debug)]
@@ -30,27 +34,10 @@ pub struct DirectoryImport {
     pub import: Import,
     /// Equal for directories with the same keys, history, leases, users and roles.
     pub hash: NonZeroU64,
-    /// The member that has owned the directory. `None` if the database does not list it, as after a
-    /// restore by etcd 3.4.
-    pub own: Option<FormerMember>,
-    /// The other members.
-    pub others: Vec<FormerMember>,
-}
-
-/// A row of the bucket `members`. Internal: it is not part of the API.
-#[derive(Clone, Debug, Deserialize)]
-pub struct FormerMember {
-    /// etcd's ID of the member.
-    pub id: u64,
-    /// Empty if the member was added, but has never started.
-    #[serde(default)]
-    pub name: String,
-    /// The URLs of its peer port.
-    #[serde(default, rename = "peerURLs")]
-    pub peer_urls: Vec<String>,
-    /// Whether it has no vote.
-    #[serde(default, rename = "isLearner")]
-    pub is_learner: bool,
+    /// The member that has owned the directory.
+    pub own: FormerMember,
+    /// The other members that vote, by ID.
+    pub other_voters: BTreeMap<u64, FormerMember>,
 }
 
 /// Why etcd's data directory cannot be imported. Internal: it is not part of the API.
@@ -64,9 +51,9 @@ pub enum DirectoryError {
         /// The reason.
         source: ImportError,
     },
-    /// The log cannot be read, so it may have further writes.
+    /// The log or its snapshot cannot be read, so the writes or the members are unknown.
     #[error(
-        "cannot read etcd's log at {}: {source}; {RESTART_ETCD}",
+        "cannot read etcd's log at {}: {source}; {RESTART_ETCD}; or {BY_SNAPSHOT}",
         path.display()
     )]
     Log {
@@ -78,7 +65,7 @@ pub enum DirectoryError {
     /// The log has a change that the database lacks.
     #[error(
         "etcd's log has entry {index}, but its database ends at entry {applied} and may lack \
-         acknowledged writes; {RESTART_ETCD}"
+         acknowledged writes; {RESTART_ETCD}; or {BY_SNAPSHOT}"
     )]
     Behind {
         /// The change.
@@ -89,10 +76,15 @@ pub enum DirectoryError {
     /// The cluster has continued without this member.
     #[error(
         "member {id:x} was removed from etcd's cluster, so its data is outdated; to add it again, run \
-         `etcdctl member add`, and start it with the printed settings and an empty data directory. If \
-         etcd 3.4 has just restored it, restore again with another --initial-cluster-token"
+         `etcdctl member add`, and start it with the printed settings and an empty data directory"
     )]
     Removed {
+        /// etcd's ID of the member.
+        id: u64,
+    },
+    /// The member has not yet received the entry that adds it.
+    #[error("etcd's files do not list their own member {id:x}; {RESTART_ETCD}; or {BY_SNAPSHOT}")]
+    NotListed {
         /// etcd's ID of the member.
         id: u64,
     },
@@ -101,53 +93,99 @@ pub enum DirectoryError {
 /// The rows of the database that describe its place in the cluster.
 struct Standing {
     applied: u64,
-    members: Vec<FormerMember>,
-    /// The IDs of removed members, in hexadecimal.
-    removed: Vec<Bytes>,
+    /// `None` before etcd 3.6, which is the first release that relies on these rows.
+    members: Option<FormerMembers>,
 }
 
 impl DirectoryImport {
     /// Reads the database `file`, which was opened at `path`, and checks it against the log in `wal`.
+    /// The log's snapshots are beside the database.
     ///
     /// # Errors
     ///
-    /// If either is unreadable or corrupt, the database is behind the log, or the member was removed.
+    /// If a file is unreadable or corrupt, the database is behind the log, or the directory is not
+    /// that of a member.
     pub fn read(file: &File, path: &Path, wal: &Path) -> Result<Self, DirectoryError> {
         let unusable = |source| DirectoryError::Database { path: path.to_owned(), source };
-        let Standing { applied, mut members, removed } = read_standing(file).map_err(unusable)?;
+        let Standing { applied, members } = read_standing(file).map_err(unusable)?;
+        let behind = |index| DirectoryError::Behind { index, applied };
         let log = read_log(wal, applied)?;
-        let id = log.member_id();
-        let own = members.extract_if(.., |member| member.id == id).next();
-        if own.is_none() && removed.contains(&format!("{id:x}").into()) {
+        let is_decided_up_to = if members.is_some() { applied } else { applied.max(log.commit) };
+        let mut members = match members {
+            Some(members) => members,
+            None => read_members(&log, is_decided_up_to, path, wal)?,
+        };
+        let id = log.member_id;
+        if members.removed.contains(&id) {
             return Err(DirectoryError::Removed { id });
         }
-        if let Some(index) = log.missing_change() {
-            return Err(DirectoryError::Behind { index, applied });
+        if log.snapshot.index > applied {
+            return Err(behind(log.snapshot.index));
         }
+        if let Some(change) = log.member_changes().iter().find(|it| it.index > is_decided_up_to) {
+            return Err(behind(change.index));
+        }
+        let own = members.current.remove(&id).ok_or(DirectoryError::NotListed { id })?;
+        let mut other_voters = members.current;
+        other_voters.retain(|_, member| !member.is_learner);
+
         let import = Import::read(file, false).map_err(unusable)?;
+        if let Some(index) = missing_change(&import.store, log.later_requests()) {
+            return Err(behind(index));
+        }
         let hash = hash(&import).map_err(|error| unusable(error.into()))?;
-        Ok(Self { import, hash, own, others: members })
+        Ok(Self { import, hash, own, other_voters })
     }
 }
 
 fn read_standing(file: &File) -> Result<Standing, ImportError> {
     let mut database = Reader::open(file, file.metadata()?.len())?;
-    let mut standing = Standing { applied: 0, members: Vec::new(), removed: Vec::new() };
+    let mut applied = 0;
+    let mut has_members = false;
     database.rows("meta", |key, value| {
         if key == "consistent_index" {
-            standing.applied = u64::from_be_bytes(value[..].try_into().map_err(corrupt)?);
+            applied = u64::from_be_bytes(value[..].try_into().map_err(corrupt)?);
+        } else if key == "storageVersion" {
+            has_members = !value.starts_with(b"3.5.");
         }
         Ok(())
     })?;
-    database.rows("members", |_, value| {
-        standing.members.push(serde_json::from_slice(&value).map_err(corrupt)?);
+    if !has_members {
+        return Ok(Standing { applied, members: None });
+    }
+    let mut members = FormerMembers::default();
+    database.rows("members", |id, value| {
+        members.current.insert(parse_id(&id)?, serde_json::from_slice(&value).map_err(corrupt)?);
         Ok(())
     })?;
     database.rows("members_removed", |id, _| {
-        standing.removed.push(id);
+        members.removed.insert(parse_id(&id)?);
         Ok(())
     })?;
-    Ok(standing)
+    Ok(Standing { applied, members: Some(members) })
+}
+
+/// The members after the entry `commit`, from the log in `wal` and its snapshot beside `database`.
+fn read_members(
+    log: &WalSummary,
+    commit: u64,
+    database: &Path,
+    wal: &Path,
+) -> Result<FormerMembers, DirectoryError> {
+    let mut members = FormerMembers::default();
+    let newest = log.snapshot;
+    if newest.index > 0 {
+        let path =
+            database.with_file_name(format!("{:016x}-{:016x}.snap", newest.term, newest.index));
+        let read = fs::read(&path).and_then(|file| FormerMembers::of_snapshot(&file));
+        members = read.map_err(|source| DirectoryError::Log { path, source })?;
+    }
+    for change in log.member_changes().iter().take_while(|change| change.index <= commit) {
+        members
+            .apply(change)
+            .map_err(|source| DirectoryError::Log { path: wal.to_owned(), source })?;
+    }
+    Ok(members)
 }
 
 fn read_log(dir: &Path, applied: u64) -> Result<WalSummary, DirectoryError> {
@@ -157,6 +195,7 @@ fn read_log(dir: &Path, applied: u64) -> Result<WalSummary, DirectoryError> {
         let read = File::open(&path).and_then(|file| summary.read_file(BufReader::new(file)));
         read.map_err(|error| unreadable(&path, error))?;
     }
+    summary.check_complete().map_err(|error| unreadable(dir, error))?;
     Ok(summary)
 }
 
@@ -178,9 +217,12 @@ fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Hashes an export, because members with equal data have different databases: their pages differ, and
 /// each deletes compacted rows at its own pace.
+///
+/// In etcd 3.4, each member also hashes a password with a salt of its own. A member that lacks a new
+/// password is still found, by the revision of the users and roles.
 fn hash(import: &Import) -> io::Result<NonZeroU64> {
     let mut hasher = HashWriter(Xxh3::new());
-    Export::new(&import.store)?.write(&mut hasher)?;
+    Export::without_passwords(&import.store)?.write(&mut hasher)?;
     Ok(NonZeroU64::new(hasher.0.finish()).unwrap_or(NonZeroU64::MIN))
 }
 

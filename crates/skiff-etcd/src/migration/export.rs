@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use bytes::Bytes;
 use prost::Message;
 
 use super::{
@@ -23,6 +24,7 @@ pub struct Export<'a> {
     store: &'a Store,
     /// The versions from before the compacted revision that can still be read, oldest first.
     base: Vec<&'a Record>,
+    has_passwords: bool,
     layout: Layout,
 }
 
@@ -33,12 +35,20 @@ impl<'a> Export<'a> {
     ///
     /// If a value is too large for etcd's database.
     pub fn new(store: &'a Store) -> io::Result<Self> {
+        Self::lay_out(store, true)
+    }
+
+    pub(super) fn without_passwords(store: &'a Store) -> io::Result<Self> {
+        Self::lay_out(store, false)
+    }
+
+    fn lay_out(store: &'a Store, has_passwords: bool) -> io::Result<Self> {
         let keys = store.keys();
         let compacted = store.compacted();
         let base = keys.scan(KeyRange::ALL, keys.history().position_at(compacted)).flatten();
         let mut base: Vec<_> = base.filter(|record| record.mod_revision() < compacted).collect();
         base.sort_by_cached_key(|record| record.mod_revision());
-        let export = Self { store, base, layout: Layout::default() };
+        let export = Self { store, base, has_passwords, layout: Layout::default() };
         Ok(Self { layout: export.database(&mut |_| Ok(()))?, ..export })
     }
 
@@ -87,7 +97,11 @@ impl<'a> Export<'a> {
             "auth",
             [enabled, (AUTH_REVISION.into(), auth.revision().to_be_bytes().into())],
         )?;
-        let users = auth.users().map(|user| User { generation: 0, ..user.clone() });
+        let users = auth.users().map(|user| {
+            let password_hash =
+                if self.has_passwords { user.password_hash.clone() } else { Bytes::new() };
+            User { password_hash, generation: 0, ..user.clone() }
+        });
         writer
             .bucket("authUsers", users.map(|one| (one.name.clone().into(), one.encode_to_vec())))?;
         let roles = auth.roles().map(|one| (one.name.clone().into(), one.encode_to_vec()));

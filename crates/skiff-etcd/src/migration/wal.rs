@@ -1,8 +1,8 @@
-//! Finds out whether etcd's write-ahead log has writes that its database lacks.
+//! Reads etcd's write-ahead log, and keeps the entries that an import needs.
 //!
 //! etcd acknowledges a write once it is in the log, and commits it to the database up to 100 ms later.
-//! The database records the index of the last entry that it includes. Skiff does not execute etcd's
-//! entries, so it must refuse a database that is behind its log.
+//! The database records the index of an entry that it includes, so only the later entries matter for
+//! the data. The changes of the members matter whatever their index.
 //!
 //! A log is a series of files. Each has frames up to its end, or up to a length of zero:
 //!
@@ -20,9 +20,10 @@ use bytes::Bytes;
 use crc32c::crc32c_append;
 use prost::Message;
 
-// The types of records. A further type holds the term and the vote, which do not matter here.
+// The types of records.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
+const STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
@@ -36,31 +37,59 @@ struct Record {
     data: Bytes,
 }
 
+// The types of entries.
+const REQUEST: i32 = 0;
+const MEMBER_CHANGE: i32 = 1;
+
+/// An entry of etcd's log. Internal: it is not part of the API.
 #[derive(Message)]
-struct Entry {
+pub struct LogEntry {
+    #[prost(int32, tag = "1")]
+    kind: i32,
+    /// Its index.
     #[prost(uint64, tag = "3")]
-    index: u64,
+    pub index: u64,
     #[prost(bytes = "bytes", tag = "4")]
-    data: Bytes,
+    pub(super) data: Bytes,
 }
 
-/// The first field of the metadata is the member's ID, and that of a snapshot is its index.
 #[derive(Message)]
-struct FirstField {
+struct Metadata {
     #[prost(uint64, tag = "1")]
-    value: u64,
+    member_id: u64,
+}
+
+#[derive(Message)]
+struct HardState {
+    #[prost(uint64, tag = "3")]
+    commit: u64,
+}
+
+/// The last entry that a snapshot includes.
+#[derive(Clone, Copy, Message)]
+pub(super) struct SnapshotPosition {
+    #[prost(uint64, tag = "1")]
+    pub(super) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) term: u64,
 }
 
 /// What an import needs to know of etcd's log. Internal: it is not part of the API.
 #[derive(Debug, Default)]
 pub struct WalSummary {
-    /// The index of the last entry in the database.
+    /// The index of an entry that the database includes.
     applied: u64,
-    /// The first later entry that changes anything.
-    unapplied: Option<u64>,
-    /// The index of the newest snapshot, which a follower may have received but not installed.
-    snapshot: u64,
-    member_id: u64,
+    /// The requests after that entry.
+    requests: Vec<LogEntry>,
+    member_changes: Vec<LogEntry>,
+    /// The index of the last entry that was read.
+    last: u64,
+    /// The highest index before `last` that has no entry.
+    gap_end: u64,
+    pub(super) commit: u64,
+    /// The newest snapshot, which a follower may have received but not installed.
+    pub(super) snapshot: SnapshotPosition,
+    pub(super) member_id: u64,
 }
 
 impl WalSummary {
@@ -70,14 +99,25 @@ impl WalSummary {
         Self { applied, ..Self::default() }
     }
 
-    /// The index of a change that the database lacks, if there is one.
+    /// The requests after the database's index, in order.
     #[must_use]
-    pub fn missing_change(&self) -> Option<u64> {
-        self.unapplied.or_else(|| (self.snapshot > self.applied).then_some(self.snapshot))
+    pub fn later_requests(&self) -> &[LogEntry] {
+        &self.requests
     }
 
-    pub(super) const fn member_id(&self) -> u64 {
-        self.member_id
+    /// The changes of the members after the newest snapshot, in order.
+    #[must_use]
+    pub fn member_changes(&self) -> &[LogEntry] {
+        let covered = self.member_changes.partition_point(|it| it.index <= self.snapshot.index);
+        &self.member_changes[covered..]
+    }
+
+    /// Checks, after the last file, that the log has every entry after its newest snapshot.
+    pub(super) fn check_complete(&self) -> io::Result<()> {
+        if self.gap_end > self.snapshot.index {
+            return Err(invalid(&format!("entry {} is missing", self.gap_end)));
+        }
+        Ok(())
     }
 
     /// Reads the next file of the log.
@@ -95,10 +135,14 @@ impl WalSummary {
                 return Err(invalid("a record has a wrong checksum"));
             }
             match record.kind {
-                METADATA => self.member_id = FirstField::decode(record.data)?.value,
-                ENTRY => self.add(&Entry::decode(record.data)?),
+                METADATA => self.member_id = Metadata::decode(record.data)?.member_id,
+                ENTRY => self.add(LogEntry::decode(record.data)?)?,
+                STATE => self.commit = HardState::decode(record.data)?.commit,
                 SNAPSHOT => {
-                    self.snapshot = self.snapshot.max(FirstField::decode(record.data)?.value)
+                    let snapshot = SnapshotPosition::decode(record.data)?;
+                    if snapshot.index > self.snapshot.index {
+                        self.snapshot = snapshot;
+                    }
                 }
                 _ => {}
             }
@@ -110,13 +154,30 @@ impl WalSummary {
         Ok(())
     }
 
-    fn add(&mut self, entry: &Entry) {
-        // A new leader has replaced the entries from this index on.
-        self.unapplied.take_if(|index| *index >= entry.index);
-        // A leader begins its term with an empty entry.
-        if entry.index > self.applied && !entry.data.is_empty() {
-            self.unapplied.get_or_insert(entry.index);
+    fn add(&mut self, entry: LogEntry) -> io::Result<()> {
+        if entry.index > self.last.saturating_add(1) {
+            self.gap_end = self.gap_end.max(entry.index - 1);
         }
+        self.last = entry.index;
+        // A new leader has replaced the entries from this index on.
+        for entries in [&mut self.requests, &mut self.member_changes] {
+            entries.truncate(entries.partition_point(|earlier| earlier.index < entry.index));
+        }
+        match entry.kind {
+            // A leader begins its term with an empty entry.
+            REQUEST if entry.index <= self.applied || entry.data.is_empty() => {}
+            REQUEST => self.requests.push(entry),
+            MEMBER_CHANGE => self.member_changes.push(entry),
+            kind => return Err(invalid(&format!("an entry has the unknown type {kind}"))),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+impl LogEntry {
+    pub(super) fn new(index: u64, message: &impl Message) -> Self {
+        Self { kind: REQUEST, index, data: message.encode_to_vec().into() }
     }
 }
 
@@ -157,7 +218,7 @@ fn has_only_zeros(mut file: impl Read) -> io::Result<bool> {
     }
 }
 
-fn invalid(reason: &str) -> io::Error {
+pub(super) fn invalid(reason: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason)
 }
 
@@ -170,7 +231,7 @@ mod tests {
         let mut records = vec![Record { kind: CHECKSUM, checksum: 7, data: Bytes::new() }];
         let mut checksum = 7;
         for &(index, data) in entries {
-            let data = Entry { index, data: data.into() }.encode_to_vec();
+            let data = LogEntry { kind: REQUEST, index, data: data.into() }.encode_to_vec();
             checksum = crc32c_append(checksum, &data);
             records.push(Record { kind: ENTRY, checksum, data: data.into() });
         }
@@ -187,7 +248,8 @@ mod tests {
 
     fn missing(applied: u64, bytes: &[u8]) -> io::Result<Option<u64>> {
         let mut summary = WalSummary::new(applied);
-        summary.read_file(bytes).map(|()| summary.missing_change())
+        summary.read_file(bytes)?;
+        Ok(summary.later_requests().first().map(|entry| entry.index))
     }
 
     #[test]
@@ -196,6 +258,15 @@ mod tests {
         assert_eq!([1, 2, 4].map(|at| missing(at, &log).unwrap()), [Some(2), Some(4), None]);
         assert_eq!(missing(1, &file(&[(1, "a"), (2, "b"), (3, "c"), (2, "")])).unwrap(), None);
         assert_eq!(missing(1, &file(&[(2, "b"), (3, "c"), (3, "")])).unwrap(), Some(2));
+    }
+
+    #[test]
+    fn a_gap_after_the_snapshot_is_found() {
+        let mut summary = WalSummary::new(9);
+        summary.read_file(&file(&[(1, "a"), (4, "b")])[..]).unwrap();
+        assert!(summary.check_complete().is_err());
+        summary.snapshot.index = 3;
+        summary.check_complete().unwrap();
     }
 
     #[test]

@@ -132,7 +132,7 @@ const CLI_LAYERS: &[&[&str]] = &[
     &["config", "local_cluster", "status_page"],
     &["diagnosis"],
     &["connect", "filesystem", "group_copy", "logging", "signals", "stack"],
-    &["peer_files"],
+    &["etcd_layout", "peer_files"],
     &["output"],
     &["clock", "encoding", "error", "machine", "parse", "platform", "version"],
 ];

@@ -70,6 +70,7 @@ Example:
 #[derive(Args, Debug)]
 pub(crate) struct Target {
     /// The node's data directory
+    #[arg(value_parser = crate::etcd_layout::data_dir_parser())]
     pub(crate) dir: PathBuf,
     /// In a host's directory, the group; the command reads a temporary copy of it
     #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER")]

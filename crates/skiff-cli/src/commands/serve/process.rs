@@ -39,6 +39,10 @@ pub(super) async fn monitor<M: Snapshots>(node: CurrentNode<M>) -> Infallible {
             "The nearest memory limit",
             memory.as_ref().map(|it| it.limit),
         );
+        // The facade's counters are integers, which would hide all but whole seconds.
+        const CPU: &str = "process_cpu_seconds_total";
+        describe_gauge!(CPU, "CPU time of all threads, in user and system mode");
+        gauge!(CPU).set(platform::cpu_time().as_secs_f64());
         set("process_open_fds", "Open files and sockets", open);
         set("process_max_fds", "The limit on open files and sockets", max);
         // Report an empty list too: it clears the condition once the shortage is over.
@@ -64,7 +68,9 @@ fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Conditio
 }
 
 /// Warns if the process would run out of memory before the etcd store reaches its quota.
-pub(super) fn check_etcd_quota(quota: u64) {
+pub(super) fn check_etcd_quota(config: &skiff_etcd::Config) {
+    let quota = config.quota;
+    let option = config.option_names.quota;
     if let Some(MemoryLimit { name, limit, .. }) =
         platform::memory_limit().filter(|it| it.limit < quota)
     {
@@ -73,7 +79,7 @@ pub(super) fn check_etcd_quota(quota: u64) {
         tracing::warn!(
             target: crate::logging::TARGET,
             "the etcd quota of {quota} exceeds {limit}, {name}; the store is held in memory, so \
-             lower --etcd-quota or raise the limit"
+             lower {option} or raise the limit"
         );
     }
 }

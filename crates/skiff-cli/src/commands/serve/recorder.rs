@@ -6,7 +6,8 @@ use std::{
 };
 
 use metrics::{
-    Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+    Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
+    SharedString, Unit,
 };
 use metrics_exporter_prometheus::{
     BuildError, Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
@@ -20,6 +21,12 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 const WRITES: &str = "skiff_write_seconds";
 const ETCD_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+const TRANSPORT: &str = "skiff_transport_total";
+/// The transport's counters that etcd has too, each with etcd's name and a description.
+const ETCD_TRAFFIC: [(&str, &str, &str); 2] = [
+    ("sent_bytes", "etcd_network_peer_sent_bytes_total", "Bytes sent on the peer port"),
+    ("received_bytes", "etcd_network_peer_received_bytes_total", "Bytes received on the peer port"),
+];
 
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
@@ -28,7 +35,7 @@ pub(super) fn install(is_etcd: bool) -> Result<PrometheusHandle, Failure> {
     let recorder = build().map_err(Failure::failed)?;
     let handle = HANDLE.get_or_init(|| recorder.handle());
     match is_etcd {
-        true => metrics::set_global_recorder(WithEtcdSyncs(recorder)).map_err(Failure::failed)?,
+        true => metrics::set_global_recorder(WithEtcdNames(recorder)).map_err(Failure::failed)?,
         false => metrics::set_global_recorder(recorder).map_err(Failure::failed)?,
     }
     tokio::spawn(async {
@@ -58,18 +65,28 @@ fn build() -> Result<PrometheusRecorder, BuildError> {
         .build_recorder())
 }
 
-/// Also records the library's log writes under etcd's name.
-struct WithEtcdSyncs(PrometheusRecorder);
+/// Also records the library's log writes and its traffic with peers under etcd's names.
+struct WithEtcdNames(PrometheusRecorder);
 
-struct Both([Histogram; 2]);
+struct Both<T>([T; 2]);
 
-impl HistogramFn for Both {
+impl HistogramFn for Both<Histogram> {
     fn record(&self, value: f64) {
         self.0.iter().for_each(|histogram| histogram.record(value));
     }
 }
 
-impl Recorder for WithEtcdSyncs {
+impl CounterFn for Both<Counter> {
+    fn increment(&self, value: u64) {
+        self.0.iter().for_each(|counter| counter.increment(value));
+    }
+
+    fn absolute(&self, value: u64) {
+        self.0.iter().for_each(|counter| counter.absolute(value));
+    }
+}
+
+impl Recorder for WithEtcdNames {
     fn describe_counter(&self, name: KeyName, unit: Option<Unit>, help: SharedString) {
         self.0.describe_counter(name, unit, help);
     }
@@ -86,7 +103,16 @@ impl Recorder for WithEtcdSyncs {
     }
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        self.0.register_counter(key, metadata)
+        let own = self.0.register_counter(key, metadata);
+        let is_counted =
+            |what| key.name() == TRANSPORT && key.labels().any(|it| it.value() == what);
+        let Some(&(_, name, help)) = ETCD_TRAFFIC.iter().find(|(what, ..)| is_counted(*what))
+        else {
+            return own;
+        };
+        self.0.describe_counter(name.into(), Some(Unit::Bytes), help.into());
+        let shared = self.0.register_counter(&Key::from_name(name), metadata);
+        Counter::from_arc(Arc::new(Both([own, shared])))
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {

@@ -124,7 +124,7 @@ fn a_setting_that_cannot_apply_is_refused_unless_it_is_harmless() {
         ("client-crl-file", "crl", ""),
         ("client-cert-allowed-hostname", "a", ""),
         ("auto-tls", "true", "false"),
-        ("force-new-cluster", "true", "false"),
+        ("force-new-cluster", "maybe", "true"),
         ("discovery-srv", "a", ""),
         ("proxy", "on", "off"),
     ] {
@@ -207,7 +207,8 @@ fn the_initial_settings_apply_only_to_a_new_directory() {
     let waits = "no-bootstrap=true !bootstrap !peers";
     gives(start(&format!("{line} --initial-cluster-state existing")), waits);
     gives(start("--initial-cluster-state existing"), waits);
-    gives(restart(line, None), waits);
+    gives(restart(line, None), "no-bootstrap=true !bootstrap peers=b:1,c:1");
+    gives(restart("", None), waits);
     gives(restart("--initial-cluster junk", Some("a:1")), "id=old cluster=kept advertise=a:1");
     gives(start("--name a --initial-cluster default=http://localhost:2380"), "bootstrap=true");
     gives(start("--name= --initial-cluster-token a/\u{e9}\n"), "id=default cluster=a/\u{e9}\\n");

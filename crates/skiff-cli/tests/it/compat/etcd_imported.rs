@@ -40,8 +40,8 @@ fn an_imported_etcd_directory_keeps_what_etcd_and_skiff_have_written() {
             node.server.kill();
         }
         // This file keeps etcd from starting in the directory.
-        assert!(dir.join("member").is_file());
-        assert!(fs::read(dir.join("member.imported/snap/db")).unwrap() == original);
+        assert!(dir.join("member/snap").is_file());
+        assert!(fs::read(dir.join("member/imported/snap/db")).unwrap() == original);
     }
 }
 

@@ -24,7 +24,7 @@ impl Site {
 
     /// Writes the backup `own`, in which authentication is enabled and `holder` has the role root.
     fn back_up_users(&self) {
-        let (_server, url) = self.serve_etcd("--dev");
+        let (server, url) = self.serve_etcd("--data-dir source --bootstrap");
         for name in ["root", "holder"] {
             let user =
                 format!(r#"{{"name":"{name}","password":"p","user":"{name}","role":"root"}}"#);
@@ -32,7 +32,8 @@ impl Site {
             call(&url, "auth/user/grant", &user);
         }
         call(&url, "auth/enable", "{}");
-        self.ok("backup own");
+        drop(server);
+        self.ok("backup own --data-dir source");
     }
 
     fn restore(&self, file: &str, dir: &str) -> String {
@@ -65,19 +66,22 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
     assert!(advice.contains("--client-cert-auth"), "{advice}");
 
     // A backup passes the rule on, and a snapshot takes it to a new member.
-    let (server, _) = site.serve_etcd("--data-dir imported");
-    // The port opens before the node has loaded its state.
-    until(|| site.run("backup later").status.success().then_some(()));
-    drop(server);
+    site.ok("backup later --data-dir imported");
     site.restore("later", "restored");
-    let (_server, url) = site.serve_etcd(&format!("--data-dir restored {FILES}"));
+    let (server, url) = site.serve_etcd(&format!("--data-dir restored {FILES}"));
     assert!(!site.holder_is_a_user(&url));
+    drop(server);
+    // Only `root` may add a member.
+    let (_server, first_url) =
+        site.serve_etcd(&format!("--data-dir restored {FILES} --client-cert-auth"));
+    assert!(site.holder_is_a_user(&first_url));
     let address = free_address();
     let mut member = Server::spawn(site.command(&format!(
         "serve --data-dir b --id b --listen {address} --no-bootstrap --etcd 127.0.0.1:0 {FILES}"
     )));
     let url = url_of(&mut member);
-    site.ok(&format!("member add {address} --timeout 60s"));
+    let added = format!(r#"{{"peerURLs":["http://{address}"]}}"#);
+    assert_eq!(site.code(&first_url, Some("holder"), "cluster/member/add", &added), Some(0));
     assert!(!site.holder_is_a_user(&url));
 
     // Older releases can read both backups.
@@ -138,4 +142,52 @@ fn an_open_peer_port_beside_a_restricted_etcd_port_is_a_condition() {
         site.fails("doctor", 1, "the peer port accepts plaintext connections");
         site.fails("doctor", 1, "[etcd-peer-port-open]");
     }
+}
+
+#[test]
+fn a_plaintext_peer_port_gives_only_the_status_while_the_etcd_port_is_restricted() {
+    let site = Site::with_foreign_ca();
+    let assert_closed = || {
+        until(|| site.run("status").status.success().then_some(()));
+        let add = format!("member add {}", free_address());
+        for line in
+            ["backup stolen", "backup stolen --local", "snapshot take", "member remove a", &add]
+        {
+            let output = site.run(line);
+            let text = output_text(&output);
+            assert!(
+                !output.status.success() && text.contains("permission denied"),
+                "{line}: {text}"
+            );
+        }
+        assert!(!site.path("stolen").exists());
+    };
+    for options in [FILES, "--etcd-anonymous read"] {
+        let _server = site.serve_etcd(&format!("--dev --id a {options}"));
+        assert_closed();
+    }
+
+    let options = "--data-dir d --id a --bootstrap --admission open";
+    let (server, url) = site.serve_etcd(options);
+    let root = r#"{"name":"root","password":"p","user":"root","role":"root"}"#;
+    for method in ["auth/user/add", "auth/user/grant"] {
+        call(&url, method, root);
+    }
+    site.ok("backup early");
+    call(&url, "auth/enable", "{}");
+    assert_closed();
+    drop(server);
+
+    let (_server, url) = site.serve_etcd(options);
+    assert_closed();
+    let line = format!(
+        "serve --data-dir e --listen {} --peers {} --etcd 127.0.0.1:0",
+        free_address(),
+        site.address
+    );
+    Server::spawn(site.command(&line)).wait_for_line("by invitation only");
+
+    let token = call(&url, "auth/authenticate", root)["token"].clone();
+    curl(&url, "auth/disable", "{}", &[format!("-HAuthorization: {}", token.as_str().unwrap())]);
+    site.ok("backup late");
 }

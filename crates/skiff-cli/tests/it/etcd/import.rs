@@ -26,7 +26,7 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/etcd/directories").join(name)
 }
 
-fn copy(name: &str, to: &Path) {
+pub(super) fn copy(name: &str, to: &Path) {
     for file in [DATABASE, LOG] {
         fs::create_dir_all(to.join(file).parent().unwrap()).unwrap();
         fs::copy(fixture(name).join(file), to.join(file)).unwrap();
@@ -34,7 +34,7 @@ fn copy(name: &str, to: &Path) {
 }
 
 #[track_caller]
-fn assert_unchanged(name: &str, copy: &Path) {
+pub(super) fn assert_unchanged(name: &str, copy: &Path) {
     for file in [DATABASE, LOG] {
         assert!(fs::read(fixture(name).join(file)).unwrap() == fs::read(copy.join(file)).unwrap());
     }
@@ -42,9 +42,15 @@ fn assert_unchanged(name: &str, copy: &Path) {
 
 #[track_caller]
 fn assert_refused(site: &Site, text: &str) {
-    let entries = || fs::read_dir(site.path("default.etcd")).unwrap().count();
+    assert_refused_with(site, "", 1, text);
+}
+
+#[track_caller]
+fn assert_refused_with(site: &Site, flags: &str, code: i32, text: &str) {
+    let dirs = ["default.etcd", "default.etcd/member"].map(|dir| site.path(dir));
+    let entries = || dirs.clone().map(|dir| fs::read_dir(dir).unwrap().count());
     let before = entries();
-    site.fails(&format!("etcd {ANY_PORTS}"), 1, text);
+    site.fails(format!("etcd {ANY_PORTS} {flags}").trim_end(), code, text);
     assert_eq!(entries(), before);
 }
 
@@ -55,56 +61,101 @@ fn a_stopped_etcd_is_imported_once_and_cannot_start_again() {
     copy("stopped", &dir.join("member"));
     site.ok("etcd --check-config");
     site.fails("serve --data-dir default.etcd --bootstrap", 1, "start `skiff etcd`");
-    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(dir.join("member")).unwrap().count(), 2);
 
     let mut server = spawn(&site, "");
     read(&mut server);
     write(&mut server);
     server.wait_for_line("the import is complete");
     drop(server);
-    assert_unchanged("stopped", &dir.join("member.imported"));
-    assert!(fs::read_to_string(dir.join("member")).unwrap().contains("etcdctl snapshot save"));
+    assert_unchanged("stopped", &dir.join("member/imported"));
+    assert!(fs::read_to_string(dir.join("member/snap")).unwrap().contains("etcdctl snapshot save"));
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
 
     let mut server = spawn(&site, "");
     assert_eq!(call(&url_of(&mut server), "kv/range", KEY)["kvs"][0]["version"], "2");
     assert!(!server.lines_so_far().iter().any(|line| line.contains("is not a Skiff file")));
 }
 
+/// Moves etcd's database to the place that it has during an import.
+fn take_database(member: &Path) {
+    copy("stopped", member);
+    fs::create_dir_all(member.join("importing")).unwrap();
+    fs::rename(member.join("snap"), member.join("importing/snap")).unwrap();
+}
+
 #[test]
 fn an_import_continues_after_a_crash_at_each_step() {
-    let steps: [fn(&Site, &Path); 5] = [
-        // The marker is written, under the name that etcd's files are about to get.
-        |_, dir| {
-            copy("stopped", &dir.join("member"));
-            fs::write(dir.join("member.importing"), "Skiff has").unwrap();
+    let steps: [fn(&Site, &Path); 10] = [
+        // The marker is written, under the name that etcd's database is about to get.
+        |_, member| {
+            copy("stopped", member);
+            fs::create_dir(member.join("importing")).unwrap();
+            fs::write(member.join("importing/snap"), "Skiff has").unwrap();
         },
-        // The files are renamed, on a file system that cannot swap names.
-        |_, dir| copy("stopped", &dir.join("member.importing")),
-        |_, dir| {
-            copy("stopped", &dir.join("member.importing"));
-            fs::write(dir.join("member"), "").unwrap();
+        // The database is renamed, on a file system that cannot swap names.
+        |_, member| take_database(member),
+        |_, member| {
+            take_database(member);
+            fs::write(member.join("snap"), "").unwrap();
         },
         // The node has created its own files, but is no member yet.
-        |site, dir| {
+        |site, member| {
             spawn(site, "--initial-cluster-state existing").wait_for_line("waiting: ");
-            copy("stopped", &dir.join("member.importing"));
+            copy("stopped", member);
         },
-        |site, dir| {
-            copy("stopped", &dir.join("member"));
+        // The node is a member, and has or has not moved etcd's log.
+        |site, member| {
+            copy("stopped", member);
             spawn(site, "").wait_for_line("the import is complete");
-            fs::rename(dir.join("member.imported"), dir.join("member.importing")).unwrap();
+            fs::rename(member.join("imported"), member.join("importing")).unwrap();
+        },
+        |site, member| {
+            copy("stopped", member);
+            spawn(site, "").wait_for_line("the import is complete");
+            fs::rename(member.join("imported/wal"), member.join("wal")).unwrap();
+            fs::rename(member.join("imported"), member.join("importing")).unwrap();
+        },
+        // The operator has returned to etcd's files, as the marker says.
+        |site, member| {
+            copy("stopped", member);
+            spawn(site, "").wait_for_line("the import is complete");
+            fs::remove_file(member.join("snap")).unwrap();
+            fs::remove_dir_all(member.join("skiff")).unwrap();
+            for name in ["snap", "wal"] {
+                fs::rename(member.join("imported").join(name), member.join(name)).unwrap();
+            }
+        },
+        // The first three steps of release 0.1.3.
+        |_, member| {
+            copy("stopped", member);
+            fs::write(member.with_extension("importing"), "Skiff has").unwrap();
+        },
+        |_, member| copy("stopped", &member.with_extension("importing")),
+        |_, member| {
+            copy("stopped", &member.with_extension("importing"));
+            fs::write(member, "").unwrap();
         },
     ];
     for prepare in steps {
         let site = Site::new();
-        let dir = site.path("default.etcd");
-        prepare(&site, &dir);
+        let member = site.path("default.etcd/member");
+        prepare(&site, &member);
         let mut server = spawn(&site, "");
         read(&mut server);
         server.wait_for_line("the import is complete");
-        assert!(dir.join("member").is_file());
-        assert_unchanged("stopped", &dir.join("member.imported"));
+        assert!(member.join("snap").is_file());
+        assert_unchanged("stopped", &member.join("imported"));
+        assert_eq!(fs::read_dir(site.path("default.etcd")).unwrap().count(), 1);
     }
+}
+
+#[test]
+fn an_import_beyond_the_quota_is_refused_with_the_quota_that_it_needs() {
+    let site = Site::new();
+    copy("stopped", &site.path("default.etcd/member"));
+    assert_refused_with(&site, "--quota-backend-bytes 100", 1, "--quota-backend-bytes=1048576");
+    write(&mut spawn(&site, "--quota-backend-bytes 1048576"));
 }
 
 #[test]
@@ -183,10 +234,21 @@ fn a_directory_with_both_stores_is_refused() {
     let site = Site::new();
     write(&mut spawn(&site, ""));
     let files = site.path("default.etcd/member");
-    fs::remove_file(&files).unwrap();
+    fs::remove_file(files.join("snap")).unwrap();
     copy("stopped", &files);
     assert_refused(&site, "holds two stores");
-    site.fails("serve --data-dir default.etcd --etcd 127.0.0.1:0", 1, "holds two stores");
+    site.fails("serve --data-dir default.etcd --etcd 127.0.0.1:0", 1, "start `skiff etcd`");
+}
+
+#[test]
+fn the_files_of_an_earlier_import_are_never_replaced() {
+    for name in ["member/imported", "member.imported"] {
+        let site = Site::new();
+        let dir = site.path("default.etcd");
+        copy("stopped", &dir.join("member"));
+        copy("stopped", &dir.join(name));
+        assert_refused(&site, "holds two stores");
+    }
 }
 
 #[test]

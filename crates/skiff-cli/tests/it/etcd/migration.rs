@@ -33,15 +33,15 @@ fn a_saved_snapshot_has_the_format_that_its_flag_selects() {
 #[test]
 fn keys_and_users_move_through_etcds_format_and_bad_files_create_nothing() {
     let site = Site::new();
-    let (mut server, url) = site.serve_etcd("--dev");
+    let (mut server, url) = site.serve_etcd("--data-dir source --bootstrap");
     let root = r#"{"name":"root","password":"p","user":"root","role":"root"}"#;
     call(&url, "kv/put", PUT);
     for method in ["auth/user/add", "auth/user/grant", "auth/enable"] {
         call(&url, method, root);
     }
     server.wait_for_line("the peer port accepts plaintext connections");
-    site.ok(&format!("backup own --nodes {}", site.address));
     drop(server);
+    site.ok("backup own --data-dir source");
     let summary = "revision 2, keys 1, leases 0, users 1, roles 0, authentication on";
     for line in ["snapshot export own db", "snapshot inspect own", "snapshot inspect db"] {
         assert!(site.ok(line).contains(summary), "{line}");
