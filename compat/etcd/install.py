@@ -37,6 +37,16 @@ def etcd() -> Path:
     return _once("etcd-server", install) / "usr/bin/etcd"
 
 
+def debian_etcd(suite: str) -> Path:
+    """Returns the directory with etcd and its tools, as a suite of Debian has them."""
+    script = REPOSITORY / ".ci/debian-packages"
+
+    def install(prefix: Path) -> None:
+        _run(script, suite, prefix, "etcd-server", "etcd-client")
+
+    return _once(f"etcd-{suite}", install) / "usr/bin"
+
+
 def kubernetes() -> Path:
     """Returns the directory that contains kube-apiserver and kubectl."""
     packages = (f"kubernetes-server={KUBERNETES}", f"kubernetes-client={KUBERNETES}")

@@ -91,7 +91,10 @@ def run(workspace: Workspace, server: Server) -> Cluster:
         "etcd_mvcc_db_total_size_in_use_in_bytes",
         "etcd_network_client_grpc_received_bytes_total",
         "etcd_network_client_grpc_sent_bytes_total",
+        "etcd_network_peer_received_bytes_total",
+        "etcd_network_peer_sent_bytes_total",
         "grpc_server_started_total",
+        "process_cpu_seconds_total",
         "process_resident_memory_bytes",
     ):
         require(len(prometheus.labels(f"{name}>0", "instance")) == 3, f"{name} is missing")

@@ -42,6 +42,11 @@ def initial_cluster(hosts: list[Host]) -> str:
     return ",".join(f"{host.name}={peer_url(host)}" for host in hosts)
 
 
+def printed_variables(printed: str) -> list[str]:
+    """The settings for a new member's start, from the output of `etcdctl member add`."""
+    return [line.replace('"', "") for line in printed.splitlines() if line.startswith("ETCD_")]
+
+
 class Deployment:
     def __init__(self, client: Host) -> None:
         self.client = client
@@ -49,13 +54,20 @@ class Deployment:
         self.login = ""
         self._starts = 0
 
-    def start(self, host: Host, *variables: str, program: str = "etcd", flags: str = "") -> None:
+    def start(
+        self,
+        host: Host,
+        *variables: str,
+        program: str = "etcd",
+        flags: str = "",
+        peer_files: str = "tls",
+    ) -> None:
         flags += f""" --data-dir={DATA}
             --listen-peer-urls=https://0.0.0.0:2380 --listen-client-urls=https://0.0.0.0:2379
             --advertise-client-urls=https://{host.name}:2379
             --cert-file=tls.crt --key-file=tls.key --trusted-ca-file=ca.crt --client-cert-auth
-            --peer-cert-file=tls.crt --peer-key-file=tls.key --peer-trusted-ca-file=ca.crt
-            --peer-client-cert-auth"""
+            --peer-cert-file={peer_files}.crt --peer-key-file={peer_files}.key
+            --peer-trusted-ca-file=ca.crt --peer-client-cert-auth"""
         # Each start has logs of its own.
         self._starts += 1
         self.processes[host] = host.spawn(f"start{self._starts}", [*variables, program, *flags.split()])
@@ -104,8 +116,7 @@ class Deployment:
         printed = self.repeat(through, f"member add {new.name} --peer-urls={peer_url(new)} {options}")
         reserved = self.members(through)[peer_url(new)]
         require("name" not in reserved, f"{reserved} has a name before its start")
-        lines = [line.replace('"', "") for line in printed.splitlines()]
-        return reserved["ID"], [line for line in lines if line.startswith("ETCD_")]
+        return reserved["ID"], printed_variables(printed)
 
     def require_voter(self, host: Host, member_id: int) -> None:
         self.repeat(host, "endpoint health")
@@ -161,6 +172,19 @@ def restore_one(host: Host, hosts: list[Host], directory: str = DATA) -> None:
         f"--initial-cluster={initial_cluster(hosts)} --initial-cluster-token=lifecycle "
         f"--initial-advertise-peer-urls={peer_url(host)}"
     )
+
+
+def use_wildcard_certificate(workspace: Workspace, hosts: list[Host]) -> None:
+    """Gives all hosts one peer certificate, which names only an alias of each."""
+    request = """openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2
+        -CA ca.crt -CAkey ca.key -subj /CN=peer -addext basicConstraints=CA:false
+        -addext subjectAltName=DNS:*.etcd.test -keyout wild.key -out wild.crt"""
+    workspace.run(request.split())
+    records = "".join(f"{host.ip} {host.name} {host.name}.etcd.test\n" for host in hosts)
+    for host in hosts:
+        (host.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{records}")
+        for name in ("wild.crt", "wild.key"):
+            shutil.copy(workspace.data / name, host.root / "root")
 
 
 def prepare(workspace: Workspace, server: Server) -> list[Host]:
