@@ -24,7 +24,7 @@ const TIMEOUT_DIVISOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct DigestJobs {
-    /// Whether this node takes part in comparisons that nobody has requested.
+    /// Whether this node takes part in the comparisons that are on by default.
     is_automatic: bool,
     max_pause: Duration,
     /// The sum of the pauses of at least `max_pause` since the last shorter one.
