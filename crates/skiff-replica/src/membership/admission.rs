@@ -40,6 +40,10 @@ pub(crate) fn policy(local: &Local) -> Admission {
     if local.serves_only_members() {
         return Admission::Invitation;
     }
+    configured_policy(local)
+}
+
+fn configured_policy(local: &Local) -> Admission {
     local.settings.admission.unwrap_or_else(|| Lineage::of(local.instance()).admission)
 }
 
@@ -193,16 +197,20 @@ fn check_invitation(
     let address = &new.address;
     let is_closed = policy(local) == Admission::Invitation;
     let is_stranger = policy(local) == Admission::Listed && !new.expected;
+    // A login does not stop a repair: the members send the log to their configured addresses anyway.
+    let is_repair = new.expected && configured_policy(local) != Admission::Invitation;
     let group = local.settings.group.map(|group| format!(" --group {group}")).unwrap_or_default();
     match predecessor(members, new).and_then(|id| members.nodes.get(&id)) {
         // A node that is admitted already, or that rejoins in place of its former self, needs no
         // invitation.
         _ if members.contains(new.node) || members.contains(new.former) => Ok(()),
-        Some(Node { name, .. }) if is_closed || declines_replacement => Err(format!(
-            "the node has the name or address of member `{name}` but not its data, and does not \
+        Some(Node { name, .. }) if (is_closed && !is_repair) || declines_replacement => {
+            Err(format!(
+                "the node has the name or address of member `{name}` but not its data, and does not \
              replace it automatically: check that its volume is mounted, or run `skiff member \
              replace {name} {address}{group}`"
-        )),
+            ))
+        }
         None if is_closed => Err(format!(
             "the cluster admits members by invitation only: run `skiff member add {address}{group}`"
         )),

@@ -71,7 +71,13 @@ pub(crate) async fn readmit(world: &'static World, group: &'static Group, server
         };
         if needs_invitation && lock(&server.state).has_lost_files {
             let change = Change::Replace { old: server, new: server };
-            let replaced = request(world, group, None, change).await;
+            let mut replaced = request(world, group, None, change).await;
+            // While etcd's clients must log in, only a member may change the membership there.
+            if matches!(&replaced, Some(Err(error)) if error.code() == "EDENIED") {
+                let members = group.servers();
+                let through = members[world.unique() as usize % members.len()];
+                replaced = request(world, group, Some(&world.servers[through]), change).await;
+            }
             note!("group {}: {} is replaced: {replaced:?}", group.id, server.name);
         }
         Err(format!("it is {}, and waits for {:?}", status.standing, status.waiting_for))

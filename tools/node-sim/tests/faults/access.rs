@@ -84,3 +84,33 @@ fn a_restart_opens_no_window_for_clients() {
         });
     });
 }
+
+#[test_fork::test]
+fn a_login_stops_a_new_member_but_no_repair() {
+    const LISTED: [&str; 4] = [PEERS[0], PEERS[1], "127.0.0.1:7002", "127.0.0.1:7003"];
+    let start = async |member: usize, dir: &str, peers: &[&'static str]| {
+        let builder = Node::builder().state_machine(Vault::default()).listen(LISTED[member]);
+        let builder = builder.peers(peers.to_vec()).data_dir(format!("/data/{dir}"));
+        let node = builder.forward_commands(true).start().await.unwrap();
+        node.serve_only_members(MembersOnly::WhileLoginRequired);
+        node
+    };
+    simulate(1, move |machine| {
+        until_power_cut(machine, async move {
+            let three = &LISTED[..3];
+            let (a, _b, c) =
+                tokio::join!(start(0, "a", three), start(1, "b", three), start(2, "c", three));
+            a.ready().await.unwrap();
+            a.command(true).await.unwrap();
+            a.stop().await.unwrap();
+            let _a = start(0, "a", &LISTED).await;
+            sleep(5 * SECOND).await;
+            let new = start(3, "d", three).await;
+            c.stop().await.unwrap();
+
+            let successor = start(2, "empty", three).await;
+            successor.ready_within(60 * SECOND).await.unwrap();
+            assert!(new.ready_within(10 * SECOND).await.is_err());
+        });
+    });
+}
