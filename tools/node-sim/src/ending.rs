@@ -75,7 +75,7 @@ async fn serve_clients(
         let attempt = || async {
             let served = client.program.run(read_and_write).await.expect("it never ends");
             if served.is_err() && world.plan.has_flood() {
-                advance_holds(world).await;
+                advance_holds(world, Consumers::MayRun).await;
             }
             served
         };
@@ -88,14 +88,33 @@ async fn serve_clients(
     }
 }
 
+/// Whether a consumer of the plan can still be reading from an old cursor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consumers {
+    MayRun,
+    HaveEnded,
+}
+
+/// Keeps a hold that has filled a volume from stalling a procedure. The plan's other calls must have
+/// returned.
+pub(crate) async fn consume_during_procedures(world: &'static World) {
+    loop {
+        sleep(SERVES_WITHIN).await;
+        if world.plan.has_flood() {
+            advance_holds(world, Consumers::HaveEnded).await;
+        }
+    }
+}
+
 /// Does what the error `ENOSPC` asks for. On a host, any group's hold takes space.
-async fn advance_holds(world: &'static World) {
+async fn advance_holds(world: &'static World, consumers: Consumers) {
     for group in world.groups.values() {
         let advance = move |program: Arc<ServerProgram>| async move {
             let replica = program.replica(group.id).ok_or("its node is down")?;
+            let instance = &replica.instance;
             match &replica.node {
-                AnyNode::Memory(node) => advance_hold(&program, node, &replica.instance).await,
-                AnyNode::Redb(node) => advance_hold(&program, node, &replica.instance).await,
+                AnyNode::Memory(node) => advance_hold(&program, node, instance, consumers).await,
+                AnyNode::Redb(node) => advance_hold(&program, node, instance, consumers).await,
                 AnyNode::Etcd(_) => Ok(()),
             }
         };
@@ -109,14 +128,16 @@ async fn advance_hold<M: KvMachine>(
     program: &ServerProgram,
     node: &Node<M>,
     instance: &Instance,
+    consumers: Consumers,
 ) -> Result<(), String> {
     let status = node.status().await;
     let is_full = status.conditions.iter().any(|condition| condition.code == "disk-full");
     if !is_full || status.feed_holds.iter().all(|hold| hold.name != feed::HOLD) {
         return Ok(());
     }
-    // A consumer of the plan may still be reading from the old cursor.
-    wait_for_calls(program.world).await;
+    if consumers == Consumers::MayRun {
+        wait_for_calls(program.world).await;
+    }
     let cursor = node.cursor();
     check_held_feed(program, node, instance).await?;
     node.hold_feed(feed::HOLD, cursor).await.map_err(|error| error.to_string())

@@ -92,6 +92,7 @@ async fn direct(world: &'static World) {
     tokio::spawn(crate::etcd::audit(world));
 
     let mut faults = Vec::new();
+    let mut calls = Vec::new();
     for (number, step) in world.plan.steps.iter().enumerate() {
         let at = Duration::from_millis(step.at_ms);
         if at > now() {
@@ -101,7 +102,7 @@ async fn direct(world: &'static World) {
         match step.action {
             Action::Fault(..) => faults.push(task),
             Action::Procedure(_) => long_tasks.push(task),
-            _ => {}
+            _ => calls.push(task),
         }
     }
     join_all(faults).await;
@@ -109,7 +110,15 @@ async fn direct(world: &'static World) {
         server.machine.cancel_disk_faults();
     }
     note!("all faults have ended");
-    join_all(long_tasks).await;
+    let consume = async {
+        join_all(calls).await;
+        ending::consume_during_procedures(world).await;
+    };
+    tokio::select! {
+        biased;
+        _ = join_all(long_tasks) => {}
+        () = consume => {}
+    }
     crate::trials::run(world).await;
     ending::check(world).await;
     // Returning would shut the runtime down, which is of no interest.
