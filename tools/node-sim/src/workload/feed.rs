@@ -11,7 +11,7 @@ use super::Caller;
 use crate::{
     checks::Applied,
     engine::{KvMachine, Value},
-    world::{Instance, lock},
+    world::{Instance, Outbox, lock},
 };
 
 pub(crate) const HOLD: &str = "outbox";
@@ -101,16 +101,32 @@ pub(super) async fn consume<M: KvMachine>(
     }
     let held = node.hold_feed(HOLD, cursor).await;
     note!("group {}: the hold moves to {cursor}: {held:?}", caller.group.id);
+    let is_confirmed = held.is_ok() && !is_behind_unconfirmed_hold(node, instance, cursor).await;
     let mut outbox = lock(&instance.outbox);
     if cursor.index() > outbox.cursor.index() {
         outbox.cursor = cursor;
     }
-    if held.is_ok() {
+    if is_confirmed {
         if outbox.held.is_none() {
             outbox.created_by = node.applied().0;
         }
         outbox.held = outbox.held.max(Some(cursor.index().0));
     }
+}
+
+/// Whether a failed call has created the hold after `cursor`. A hold never moves back, so a call with
+/// that cursor succeeds without any effect, and promises nothing about the hold's items.
+async fn is_behind_unconfirmed_hold<M: KvMachine>(
+    node: &Node<M>,
+    instance: &Instance,
+    cursor: Cursor,
+) -> bool {
+    let Outbox { held, cursor: attempted, .. } = *lock(&instance.outbox);
+    if held.is_some() || attempted.index() <= cursor.index() {
+        return false;
+    }
+    let Ok(holds) = node.feed_holds().await else { return true };
+    holds.get(HOLD).is_some_and(|hold| hold.index() >= attempted.index())
 }
 
 pub(super) async fn release<M: KvMachine>(node: &Node<M>, instance: &Instance) {
