@@ -85,6 +85,7 @@ impl Form {
     }
 
     /// Splits encoded bytes into their form, the `Some` counts and the MessagePack value.
+    #[inline]
     pub(super) fn split(bytes: &[u8]) -> Result<(Self, &[u8], &[u8])> {
         let [EXTENDED, flags, rest @ ..] = bytes else { return Ok((Self::PLAIN, &[], bytes)) };
         let form = Self(*flags);

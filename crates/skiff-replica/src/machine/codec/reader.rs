@@ -54,6 +54,7 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    #[inline]
     fn new(bytes: &'a [u8], limits: Limits) -> super::Result<(Self, Source<'a>)> {
         let (form, some_counts, body) = Form::split(bytes)?;
         let mut source = Source::from_read_ref(body);
@@ -76,6 +77,7 @@ impl<'a> Context<'a> {
         Ok((context, source))
     }
 
+    #[inline]
     fn finish(self, source: &mut Source<'_>, exact: bool) -> super::Result<Observed> {
         // A type may have swallowed the error.
         if self.too_deep.get() {
