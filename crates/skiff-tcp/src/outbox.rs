@@ -7,6 +7,11 @@
 //! The bytes of one such write are a *batch*. They consist of frames, each an envelope (one
 //! message) or a marker for the transport itself, such as a keepalive. The socket can be replaced
 //! between two batches, when TLS credentials change.
+//!
+//! The groups of a host share a socket, each on a numbered *channel*. Once the socket falls behind,
+//! their frames wait in a [`FairQueue`].
+
+mod fair_queue;
 
 use std::{
     io,
@@ -23,6 +28,7 @@ use tokio::{
     sync::Notify,
 };
 
+use self::fair_queue::{FairQueue, QUIET_BYTES};
 use crate::{
     frame::{self, Marker},
     lock::lock,
@@ -34,6 +40,11 @@ use crate::{
 const KEPT: usize = 1 << 20;
 /// The same limit for a socket that answers a client: there can be thousands.
 const KEPT_FOR_CLIENT: usize = 16 << 10;
+
+/// The most bytes of channels that are queued in their order of arrival.
+const IN_ORDER_BYTES: usize = 256 << 10;
+/// The queue's limit divided by this is kept free for quiet channels.
+const QUIET_DIVISOR: usize = 8;
 
 /// The bytes that wait to be sent on one socket.
 #[derive(Debug)]
@@ -50,6 +61,8 @@ struct State {
     next: Option<Arc<Socket>>,
     /// The encoded frames that the writer has not taken yet.
     waiting: BytesMut,
+    /// The frames of channels that follow those.
+    fair: FairQueue,
     /// Bytes that the writer has taken and not written yet.
     writing: usize,
     /// Size of the writer's buffer, which stays allocated until all of it is written.
@@ -67,7 +80,37 @@ struct State {
 
 impl State {
     fn unsent(&self) -> usize {
-        self.waiting.len() + self.writing
+        self.waiting.len() + self.fair.bytes() + self.writing
+    }
+
+    /// Queues an envelope behind all others.
+    fn put_in_order(&mut self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
+        let was_empty = self.unsent() == 0;
+        let before = self.waiting.len();
+        if !frame::put_envelope(envelope, settings.max_frame, &mut self.waiting) {
+            return Err(NotSent::TooLarge);
+        }
+        // The size of an envelope is known only after its encoding, so it may have to be removed.
+        if !was_empty && self.unsent() > settings.queue {
+            self.waiting.truncate(before);
+            return Err(NotSent::Full);
+        }
+        Ok(())
+    }
+
+    /// Queues an envelope behind the others of its channel.
+    fn put_fairly(&mut self, envelope: &Envelope, settings: &Settings) -> Result<(), NotSent> {
+        let mut frame = BytesMut::new();
+        if !frame::put_envelope(envelope, settings.max_frame, &mut frame) {
+            return Err(NotSent::TooLarge);
+        }
+        let is_quiet = self.fair.bytes_of(envelope.group) + frame.len() <= QUIET_BYTES;
+        let reserved = if is_quiet { 0 } else { settings.queue / QUIET_DIVISOR };
+        if self.unsent() + frame.len() + reserved > settings.queue {
+            return Err(NotSent::Full);
+        }
+        self.fair.push(envelope.group, frame);
+        Ok(())
     }
 }
 
@@ -86,6 +129,7 @@ impl Outbox {
             socket,
             next: None,
             waiting: BytesMut::new(),
+            fair: FairQueue::default(),
             writing: 0,
             batch: 0,
             answers: false,
@@ -121,14 +165,11 @@ impl Outbox {
         }
         state.answers =
             matches!(envelope.body, Body::Answer(_) | Body::Hello(_) | Body::HostHello(..));
-        let before = state.waiting.len();
-        if !frame::put_envelope(envelope, settings.max_frame, &mut state.waiting) {
-            return Err(NotSent::TooLarge);
-        }
-        // The size of an envelope is known only after its encoding, so it may have to be removed.
-        if unsent > 0 && state.unsent() > settings.queue {
-            state.waiting.truncate(before);
-            return Err(NotSent::Full);
+        let is_congested = state.fair.bytes() > 0 || unsent >= IN_ORDER_BYTES;
+        if envelope.group != 0 && is_congested {
+            state.put_fairly(envelope, settings)?;
+        } else {
+            state.put_in_order(envelope, settings)?;
         }
         self.wake(state);
         Ok(())
@@ -219,7 +260,8 @@ impl Outbox {
     /// next sender wakes the writer; the lock ensures that no wake-up is missed.
     fn take(&self, mut spare: BytesMut) -> Result<(BytesMut, Arc<Socket>), BytesMut> {
         spare.clear();
-        let mut state = lock(&self.state);
+        let state = &mut *lock(&self.state);
+        state.fair.fill(&mut state.waiting);
         let kept = if state.answers { KEPT_FOR_CLIENT } else { KEPT.max(2 * state.waiting.len()) };
         if spare.capacity() > kept {
             spare = BytesMut::new();
@@ -255,7 +297,7 @@ impl Outbox {
     /// The memory of the queued frames, including the written part of the current batch.
     pub(crate) fn queued_bytes(&self) -> usize {
         let state = lock(&self.state);
-        state.waiting.len() + state.batch
+        state.waiting.len() + state.fair.bytes() + state.batch
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -278,6 +320,7 @@ impl Outbox {
         }
         // The rest is lost, as any queued data may be. The writer must not send it a second time.
         let mut waiting = std::mem::take(&mut state.waiting);
+        state.fair.fill(&mut waiting);
         while let Some(Ok(written)) =
             (!waiting.is_empty()).then(|| state.socket.try_write(&waiting))
         {
