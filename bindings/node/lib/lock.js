@@ -5,6 +5,9 @@
 // The cluster frees a lock `ttl` after the log time of its latest renewal. Log time never advances
 // faster than real time, and a renewal gets its log time after it was sent. So the lock is safe for
 // `ttl` from the moment at which the holder sent a renewal that succeeded.
+//
+// A renewal that is committed while the lock is still safe is certain to succeed. The holder therefore
+// need not wait until it is applied, which a backlog of the program's commands may delay for any time.
 
 const { randomUUID } = require('node:crypto');
 
@@ -21,6 +24,8 @@ const DRAIN_TIMEOUT = 1000;
 /** The part of the TTL that the holder relies on. The rest allows for clock drift and late timers. */
 const USABLE = 0.9;
 const RENEWALS_PER_TTL = 4;
+/** The part of the TTL after which a renewal times out, and so shows whether it is committed. */
+const RENEWAL_TIMEOUT = 0.6;
 const RETRY_DELAY = 50;
 const TRANSIENT = ['ENOTLEADER', 'ELEADERSHIPLOST', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY', 'ENOTREPLAYED', 'ESESSIONEXPIRED'];
 
@@ -168,7 +173,10 @@ class Lock {
   async #renew() {
     if (this.#checkDeadline() <= 0) return;
     const age = stopwatch();
-    const result = await this.#claim.send('renew', this.#claim.ttl, this.#grantedAt).catch(() => undefined);
+    const result = await this.#claim.send('renew', this.#claim.ttl * RENEWAL_TIMEOUT, this.#grantedAt).catch((error) => {
+      const isCommitted = error.code === 'ETIMEOUT' && error.outcome === 'applied';
+      return isCommitted && this.#checkDeadline() > 0 ? { token: this.#grantedAt } : undefined;
+    });
     if (result === null) this.#lose('it has expired');
     else if (result?.token === this.#grantedAt && age() < this.#age()) this.#age = age;
   }

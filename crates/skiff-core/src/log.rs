@@ -39,6 +39,8 @@ pub(crate) struct Log {
     pub(crate) cache_limit: usize,
     /// Bytes of the cached entries after `committed`.
     pub(crate) uncommitted_bytes: usize,
+    /// The size of all entries that have left `uncommitted_bytes` by being committed.
+    pub(crate) committed_bytes: u64,
     pub(crate) durable: Index,
     pub(crate) committed: Index,
     pub(crate) stored: Index,
@@ -232,6 +234,7 @@ impl Log {
         // Recovered entries are not cached and were never counted.
         let freed = self.cache.size_of(self.committed.next()..index.next());
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(freed);
+        self.committed_bytes += freed as u64;
         self.committed = index;
         self.evict();
     }

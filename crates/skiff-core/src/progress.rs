@@ -11,6 +11,7 @@
 use crate::{
     inflights::{Inflight, Inflights},
     local::Local,
+    role::leader::losses::{Loss, Losses},
     round_trip::RoundTrip,
     run::Run,
     types::{Index, Instant, Position, Round},
@@ -62,6 +63,7 @@ pub(crate) struct Progress {
     /// The heartbeat interval elapsed, so even a paused peer gets a heartbeat.
     pub(crate) heartbeat_due: bool,
     pub(crate) loss_check: LossCheck,
+    pub(crate) losses: Losses,
     pub(crate) snapshot: SnapshotProgress,
 }
 
@@ -199,6 +201,7 @@ impl Progress {
 
     /// Falls back to probing, because the messages in flight may be lost.
     pub(crate) fn lose_connection(&mut self, local: &Local) {
+        self.record_loss(Loss::Closure, local.now);
         if self.state != PeerState::NeedsSnapshot {
             // Without a known match, keep the current estimate.
             let unknown = self.reverted || self.matched == Index::ZERO;

@@ -206,6 +206,15 @@ impl Raft {
         }
     }
 
+    /// Confirms that no newer leader had been elected before this call, as for a linearizable read.
+    /// It waits for neither a disk nor the state machine. The response is [`Output::Done`] or
+    /// [`Output::Rejected`].
+    pub fn confirm_leadership(&mut self, now: Instant, token: Token) {
+        self.advance(now, |raft| {
+            raft.as_leader(token, |leader, local| leader.read(local, Reader::Leadership(token)));
+        });
+    }
+
     /// Makes a node that does not lead start an election without waiting for its timeout.
     pub fn campaign(&mut self, now: Instant) {
         if !self.is_leader() && self.stopped.is_none() {

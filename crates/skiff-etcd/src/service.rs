@@ -50,7 +50,7 @@ use self::{
     backend::Backend,
     grpc_health::HealthWatches,
     health::Health,
-    lease::Renewals,
+    lease::{Keeper, Renewals},
     method::{Method, Spec},
     output::Output,
     reads::Reads,
@@ -155,6 +155,7 @@ pub(crate) struct Service {
     hub: Arc<Hub>,
     reads: Reads,
     renewals: Renewals,
+    keeper: Keeper,
     counts: Arc<Counts>,
     pub(crate) resources: Arc<Resources>,
     /// One permit for each call or stream, held until its last response is written or it ends.
@@ -176,6 +177,7 @@ impl Service {
             hub: Arc::default(),
             reads: Reads::default(),
             renewals: Renewals::default(),
+            keeper: Keeper::default(),
             counts: Arc::default(),
             resources: Resources::new(),
             calls: Arc::new(Semaphore::new(settings.calls_max)),
@@ -196,6 +198,7 @@ impl Service {
                 self.health.follow(&self.backend),
                 self.hub.follow(&self.backend),
                 self.renewals.run(&self.backend),
+                self.keeper.run(&self.backend),
                 self.passwords.sweep(),
                 self.probe_for_health_watches(),
             )
@@ -251,7 +254,7 @@ impl Service {
         if !spec.method.is_stream() {
             // The request stream holds the memory reservation of the request, so it is kept.
             let request = first(&mut requests).await?;
-            let response = self.unary(spec, &caller, &user, request, &output).await?;
+            let response = self.unary(spec, &caller, &user, request, deadline, &output).await?;
             return Ok(Reply::One(Bytes::from_owner(Unsent { response, _slot: slot })));
         }
         if spec.method.has_request_stream() {
@@ -309,22 +312,27 @@ impl Service {
         caller: &Caller,
         user: &User,
         request: Bytes,
+        deadline: Option<Instant>,
         output: &Output,
     ) -> Result<Bytes, Error> {
         match spec.method {
             Method::Range => self.range(user, decode(request)?, output).await,
-            Method::Put => self.put(user, decode(request)?, output).await,
-            Method::DeleteRange => Box::pin(self.delete(user, decode(request)?, output)).await,
+            Method::Put => self.put(user, decode(request)?, deadline, output).await,
+            Method::DeleteRange => {
+                Box::pin(self.delete(user, decode(request)?, deadline, output)).await
+            }
             Method::Txn if request.len() > INLINE_REQUEST_BYTES_MAX => {
                 let limit = self.settings.max_txn_ops;
                 let checked = self.resources.convert(move || {
                     let txn = decode(request)?;
                     Ok(validate::txn(&txn, limit).map(|()| txn)?)
                 });
-                Box::pin(self.txn(user, checked.await?, caller, output)).await
+                Box::pin(self.txn(user, checked.await?, caller, deadline, output)).await
             }
-            Method::Txn => Box::pin(self.txn(user, decode(request)?, caller, output)).await,
-            _ => Box::pin(self.infrequent(spec, caller, user, request, output)).await,
+            Method::Txn => {
+                Box::pin(self.txn(user, decode(request)?, caller, deadline, output)).await
+            }
+            _ => Box::pin(self.infrequent(spec, caller, user, request, deadline, output)).await,
         }
     }
 
@@ -335,11 +343,14 @@ impl Service {
         caller: &Caller,
         user: &User,
         request: Bytes,
+        deadline: Option<Instant>,
         output: &Output,
     ) -> Result<Bytes, Error> {
         match spec.method {
             Method::Compact => output.one(self.compact(user, decode(request)?).await?).await,
-            Method::LeaseGrant => output.one(self.grant(user, decode(request)?).await?).await,
+            Method::LeaseGrant => {
+                output.one(self.grant(user, decode(request)?, deadline).await?).await
+            }
             Method::LeaseRevoke => output.one(self.revoke(user, decode(request)?).await?).await,
             Method::LeaseTimeToLive => self.time_to_live(user, decode(request)?, output).await,
             Method::LeaseLeases => self.leases(user, output).await,

@@ -21,8 +21,8 @@
 //!   work on a clone, outside the node's lock.
 //! - A command's outcome has no keys or values, only the position of its first change and a few
 //!   numbers. The node that serves the client builds the response from its own history.
-//! - `apply` reads neither a clock nor the node's options. Leases expire by the log time, through
-//!   `Tick` commands that the store's timer requests. The quota arrives in a `Publish` command.
+//! - `apply` reads neither a clock nor the node's options. A lease ends through a command of the
+//!   leader; see `leases`. The quota arrives in a `Publish` command.
 //! - A compaction refuses older reads at once, but frees nothing yet, because nodes may still be
 //!   building responses from that history. The *sweep* frees it three seconds later, in bounded
 //!   steps that are equal on all nodes.
@@ -75,6 +75,7 @@ pub(crate) use self::{
     apply::{FROM_BACKUP, FROM_ETCD, RESTORE_BUMP_MAX},
     auth::{Action, Auth, ROOT},
     history::{Change, History},
+    leases::{EXTENSIONS, Lease},
     loader::Loader,
     plan::{Plan, Work},
     record::Record,

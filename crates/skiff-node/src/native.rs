@@ -345,6 +345,7 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     };
     let mut builder = builder
         .machine_version(version, V8_FLAG)
+        .urgent_commands(machine::is_lock_renewal)
         // The runtime already belongs to Skiff, and the state machine has its own thread.
         .isolated(false)
         .id_generator(move || fresh_id.clone())

@@ -91,6 +91,7 @@ pub(crate) mod feed_copy;
 mod final_snapshot;
 mod inputs;
 mod jobs;
+pub(crate) mod leader_calls;
 pub(crate) mod leader_tasks;
 pub(crate) mod machine;
 pub(crate) mod mailbox;
@@ -113,6 +114,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use self::{
     callers::Callers,
     final_snapshot::FinalSnapshot,
+    leader_calls::LeaderCallSender,
     leader_tasks::LeaderTasks,
     machine::MachineLane,
     mailbox::{BATCH_MAX, Mailbox, Message, Receiver},
@@ -153,6 +155,8 @@ pub(crate) struct Driver {
     telemetry: Telemetry,
     publisher: Publisher,
     leader_tasks: LeaderTasks,
+    /// Present once the application serves calls to the leader.
+    leader_calls: Option<LeaderCallSender>,
     share: Option<Share>,
     routine: Routine,
     memory: Memory,
@@ -213,6 +217,7 @@ impl Driver {
             telemetry,
             publisher,
             leader_tasks,
+            leader_calls: None,
             share,
             routine: Routine::default(),
             memory: Memory::default(),

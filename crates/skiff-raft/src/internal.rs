@@ -17,7 +17,7 @@ pub use crate::{
     backup::publish::can_sync_directory,
     client::moves::DrainedTargets,
     clock::jump_from,
-    driver::network::HeldRequest,
+    driver::{leader_calls::LeaderCall, network::HeldRequest},
     interrupt::Interrupt,
     problem::{CertificateRole, Problem, UnreadyCause},
     space_wait::SpaceWait,

@@ -96,6 +96,7 @@
 #![warn(clippy::print_stdout)]
 
 mod applying_thread;
+mod backoff;
 pub mod backup;
 pub mod client;
 mod clock;
@@ -198,6 +199,7 @@ mod guides {
         Monitoring: "monitoring.md",
         NewVersions: "new-versions.md",
         Options: "options.md",
+        Overload: "overload.md",
         Providers: "providers.md",
         Reads: "reads.md",
         Replacing: "replacing.md",

@@ -299,6 +299,7 @@ impl Startup {
         let mut settings = new(core_config(options)?, random_u64()?, random_u128()?, secret);
         settings.machine.version = self.machine.machine_type.version;
         settings.version_flags = self.machine.machine_type.version_flags;
+        settings.is_urgent = self.machine.machine_type.is_urgent;
         settings.local_commands_checked = self.machine.machine_type.encode_checks;
         if self.is_init {
             settings.address =

@@ -172,7 +172,8 @@ pub enum Input {
     FeedTaskDone(FeedResult),
     /// The state machine failed to apply an entry and will apply no more.
     MachineFailed(ApplyError),
-    /// Supplies the response to a [remote](crate::is_remote) request, for the replica to send.
+    /// Supplies the response to a [remote](crate::is_remote) request or a [`Job::LeaderCall`], for
+    /// the replica to send.
     Responded {
         /// The request ID.
         token: Token,
@@ -257,6 +258,8 @@ pub enum LocalRequest {
     Fate(EntryPosition),
     /// Reads the log time; leader only. Responds with nanoseconds as a little-endian `u64`.
     Time,
+    /// Responds with what the application on the leader answers to this [`Job::LeaderCall`].
+    LeaderCall(Bytes),
     /// Takes a snapshot, unless the latest is current. Responds with a
     /// [`TakenSnapshot`](crate::TakenSnapshot).
     Snapshot,

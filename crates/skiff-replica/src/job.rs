@@ -195,6 +195,16 @@ pub enum Job {
         /// The deadline, after which the answer is no longer needed.
         until: Instant,
     },
+    /// Pass a call to the application, and supply its response as
+    /// [`Input::Responded`](crate::Input::Responded).
+    LeaderCall {
+        /// The request ID.
+        token: Token,
+        /// The term in which a quorum has confirmed this leader since the call was made.
+        term: skiff_core::Term,
+        /// The request, in the application's encoding.
+        call: Bytes,
+    },
     /// Report the node's status as JSON, for another node or a client.
     Describe {
         /// The request ID.

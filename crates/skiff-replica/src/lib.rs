@@ -21,6 +21,7 @@ mod log_io;
 mod machine;
 mod membership;
 mod notice;
+mod overload;
 mod pause;
 mod peers;
 mod policy;

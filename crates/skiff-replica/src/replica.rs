@@ -1,10 +1,10 @@
 //! The replica's state and its entry points.
 //!
 //! The submodules dispatch to the components: `inputs` and `notices` for the driver, `outputs` for
-//! the core, `messages` and `hellos` for connections, `runs`, `routing` and `reads` for requests,
-//! `leadership` for the choice of a leader, `sleeping` for idle groups, `data_faults` for corrupt
-//! data, `feed` for the copy of a held feed, and `lifecycle` for changes of phase. They have no
-//! state.
+//! the core, `messages` and `hellos` for connections, `routing` for requests, with `runs`,
+//! `commands`, `reads` and `leader_calls` for their kinds, `leadership` for the choice of a leader,
+//! `sleeping` for idle groups, `data_faults` for corrupt data, `feed` for the copy of a held feed,
+//! and `lifecycle` for changes of phase. They have no state.
 //!
 //! A *step* handles one input or request. It ends with `finish_step`, which runs the checks that
 //! any change of state can make due, so that no handler has to call them. A step performs no I/O:
@@ -17,11 +17,13 @@
 //! again. A node that starts without data has a replay too, up to its leader's commit index.
 
 mod access;
+mod commands;
 mod data_faults;
 mod divergence;
 mod feed;
 mod hellos;
 mod inputs;
+mod leader_calls;
 mod leadership;
 mod lifecycle;
 mod messages;
@@ -54,6 +56,7 @@ use crate::{
         Roster, fitness::Application, known_leader::KnownLeader, peer_list::PeerListCheck,
         progress::Progress, shutdown::Shutdown, timing::Timing, transfer::Transfers,
     },
+    overload::Overload,
     pause::Pause,
     peers::recorded_successor,
     repair::RepairServer,
@@ -88,6 +91,7 @@ pub struct Replica {
     progress: Progress,
     timing: Timing,
     pause: Pause,
+    overload: Overload,
     /// Leadership transfers. Snapshot transfers belong to `snapshots`.
     transfers: Transfers,
     application: Application,
@@ -161,6 +165,7 @@ impl Replica {
             progress: Progress::default(),
             timing: Timing::default(),
             pause: Pause::default(),
+            overload: Overload::default(),
             transfers: Transfers::default(),
             application: Application::default(),
             timer: Timer::default(),
@@ -294,6 +299,7 @@ impl Replica {
             // itself.
             member.log_time(&self.cx.local);
             self.retention.finish_step(member, &mut self.cx);
+            self.overload.observe(member, self.cx.local.now);
         }
         self.cx.requests.trim();
         // This comes last, because the checks above may have created work.

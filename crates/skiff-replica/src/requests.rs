@@ -35,12 +35,11 @@ use self::{
     deadlines::Deadlines,
     order::Order,
     ring::{Ring, Slot},
-    stage::OVERHEAD,
 };
 pub(crate) use self::{
     order::Path,
     replay::Replay,
-    stage::{BackupRead, Operation, Stage},
+    stage::{BackupRead, Operation, REQUEST_OVERHEAD, Stage},
 };
 use crate::{
     error::{Outcome, Refused},
@@ -177,12 +176,12 @@ impl Requests {
         let is_command = matches!(operation, Operation::Command(_));
         // A follower marks an ordered command by forwarding it with no hops left.
         self.open(token, deadline, is_command && hops >= local.settings.hops_max);
-        (
-            token,
-            (bytes <= local.settings.remote_bytes)
-                .then_some(deadline)
-                .ok_or(Refused::Busy { bytes }),
-        )
+        // Leases depend on calls to the leader, so a backlog of commands must leave space for those.
+        let budget = match operation {
+            Operation::LeaderCall(_) => local.settings.remote_bytes.saturating_mul(2),
+            _ => local.settings.remote_bytes,
+        };
+        (token, (bytes <= budget).then_some(deadline).ok_or(Refused::Busy { bytes }))
     }
 
     /// Opens a request of the replica's own, which ends when the connection does.
@@ -197,7 +196,7 @@ impl Requests {
     fn register_remote(&mut self, mut origin: Origin) -> Token {
         let token = Token(REMOTE + self.remote_count);
         self.remote_count += 1;
-        origin.bytes += OVERHEAD;
+        origin.bytes += REQUEST_OVERHEAD;
         self.remote_bytes += origin.bytes;
         self.origins.insert(token, origin);
         token
@@ -210,6 +209,11 @@ impl Requests {
 
     pub(crate) fn deadline_of(&self, token: Token) -> Option<Instant> {
         Some(self.ring(token).get(token)?.deadline)
+    }
+
+    /// The nanoseconds until a request's deadline.
+    pub(crate) fn time_left(&self, token: Token, now: Instant) -> u64 {
+        self.deadline_of(token).unwrap_or(now).since(now)
     }
 
     /// Whether the request was not queued before. An admitted request is never refused as overload.
@@ -464,9 +468,10 @@ mod tests {
         let deferred = Stage::Deferred(Operation::Command(command.clone()));
         requests.open(Token(1), Instant(10), false);
         requests.advance(Token(1), deferred.clone());
-        assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
-        requests.advance(Token(1), Stage::Forwarded { link: LinkId::Dialled(1), command });
-        assert_eq!(requests.waiting_bytes(), 100 + OVERHEAD);
+        assert_eq!(requests.waiting_bytes(), 100 + REQUEST_OVERHEAD);
+        requests
+            .advance(Token(1), Stage::Forwarded { link: LinkId::Dialled(1), command, left: 10 });
+        assert_eq!(requests.waiting_bytes(), 100 + REQUEST_OVERHEAD);
         requests.advance(Token(1), Stage::Appended { position: POSITION, in_session: false });
         assert_eq!(requests.waiting_bytes(), 0);
         requests.advance(Token(1), deferred);
@@ -489,7 +494,7 @@ mod tests {
         assert_eq!(requests.len(), 2);
         requests.applied(Index(2));
         assert_eq!(requests.len(), 1);
-        assert_eq!(requests.remote_bytes, 5 + OVERHEAD);
+        assert_eq!(requests.remote_bytes, 5 + REQUEST_OVERHEAD);
         let (_, origin) = requests.close(remote).expect("it waits for its response");
         assert_eq!(origin.map(|origin| origin.id), Some(7));
         assert_eq!(requests.remote_bytes, 0);

@@ -135,6 +135,10 @@ pub struct Settings {
     /// The bits of a state machine version that are flags, which a higher version does not imply.
     /// A command waits until every member has the flags of its required version.
     pub version_flags: u32,
+    /// Recognises the commands that must be committed in time under any load. The leader never
+    /// refuses them for its backlog. If one times out there, a remote caller still learns whether
+    /// it is committed.
+    pub is_urgent: Option<fn(&[u8]) -> bool>,
     /// See [`StateMachine::READS_ENVIRONMENT`].
     pub writes_environment: bool,
     /// Whether the state machine has [`StateMachine::IS_REJECTION`].
@@ -266,6 +270,7 @@ impl Settings {
             sleep: false,
             group: None,
             version_flags: 0,
+            is_urgent: None,
             writes_environment: M::READS_ENVIRONMENT,
             compares_rejections: M::IS_REJECTION.is_some(),
             startup_delay: None,
@@ -275,6 +280,10 @@ impl Settings {
 
     pub(crate) const fn tracks_staleness(&self) -> bool {
         (self.track_staleness || self.priority > 0) && !self.sleep
+    }
+
+    pub(crate) fn is_urgent(&self, command: &[u8]) -> bool {
+        self.is_urgent.is_some_and(|is_urgent| is_urgent(command))
     }
 
     pub(crate) fn class_of(&self, command: &Bytes) -> CommandClass {

@@ -66,6 +66,7 @@ impl Envelope {
                 Ask::Command(bytes)
                 | Ask::IndexedCommand(bytes)
                 | Ask::Hold(bytes)
+                | Ask::LeaderCall(bytes)
                 | Ask::Query { query: bytes, .. }
                 | Ask::Session(
                     SessionAsk::Command { command: bytes, .. }

@@ -13,6 +13,7 @@ const TYPES: [&str; 5] = ["Node", "Client", "Host", "Builder", "HostBuilder"];
 
 const BINDING: &str = "internal; the tests of the Node.js package cover it";
 const IMPORT: &str = "internal; only the program imports etcd's files, and its tests cover that";
+const LEASES: &str = "internal; the etcd service calls it for the leases of its plans";
 const TLS: &str = "no plan has certificates; live tests and fuzzing cover TLS";
 const TRANSPORT: &str = "the point of this simulator is the TCP transport";
 
@@ -27,6 +28,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::startup_delay", "internal; only the program sets it, and its tests cover it"),
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
+    ("Builder::urgent_commands", BINDING),
     ("Client::drain_host_to", "internal; `drain_host` calls it"),
     ("Client::query_newest", BINDING),
     ("Client::with_tls", TLS),
@@ -34,6 +36,8 @@ const UNUSED: &[(&str, &str)] = &[
     ("HostBuilder::tls", TLS),
     ("Node::backup_local_to", "internal; the etcd service calls it without a leader"),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
+    ("Node::call_leader", LEASES),
+    ("Node::leader_calls", LEASES),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
     ("Node::serve_only_members", "internal; the etcd service calls it, and so do directed tests"),
 ];

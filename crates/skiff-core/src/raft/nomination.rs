@@ -5,6 +5,7 @@ use alloc::collections::BTreeSet;
 
 use crate::{
     error::TransferFailure,
+    local::DOUBLINGS_MAX,
     progress::PeerStatus,
     raft::Raft,
     role::Role,
@@ -58,6 +59,24 @@ impl Raft {
     #[must_use]
     pub fn has_slow_disk(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.disk_speed.is_slow(self.local.now))
+    }
+
+    /// Whether this leader's entries keep getting lost on their way to every quorum, while the other
+    /// voters could elect a leader among themselves. A driver whose own queue drops entries under
+    /// load passes `false` for `counts_gaps`, so that only closed connections count as losses.
+    #[must_use]
+    pub fn cannot_replicate(&self, counts_gaps: bool) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.cannot_replicate(&self.local, counts_gaps)
+    }
+
+    /// Makes a leader a follower that lets the other voters campaign first. It has the longest log,
+    /// and would otherwise be as likely as they are to win the next election.
+    pub fn stand_aside(&mut self, now: Instant) {
+        if self.is_leader() {
+            self.local.timeout_doublings = DOUBLINGS_MAX;
+            self.resign(now);
+        }
     }
 
     /// On a leader, the longest round trip to a voter that responds, in nanoseconds. Zero if none is

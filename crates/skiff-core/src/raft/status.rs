@@ -125,6 +125,18 @@ impl Raft {
         self.local.log.committed
     }
 
+    /// The size of the entries that were appended since the start, and are committed.
+    #[must_use]
+    pub const fn committed_bytes(&self) -> u64 {
+        self.local.log.committed_bytes
+    }
+
+    /// The size of the entries that were appended since the start, and are not committed.
+    #[must_use]
+    pub const fn uncommitted_bytes(&self) -> usize {
+        self.local.log.uncommitted_bytes
+    }
+
     /// The position before the first log entry.
     #[must_use]
     pub const fn base(&self) -> Position {

@@ -3,6 +3,7 @@
 mod commit;
 mod disk_speed;
 mod lease;
+pub(crate) mod losses;
 pub(crate) mod membership_change;
 mod piggyback;
 mod read_index;

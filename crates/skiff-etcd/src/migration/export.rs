@@ -85,8 +85,11 @@ impl<'a> Export<'a> {
         writer.bucket("meta", compacted.chain([exported]))?;
 
         // In etcd, the third field is the remaining TTL. Without it, a lease has its full TTL.
-        let mut leases: Vec<_> =
-            store.leases().iter().map(|one| StoredLease { deadline: 0, ..one }).collect();
+        let mut leases: Vec<_> = store
+            .leases()
+            .iter()
+            .map(|one| StoredLease { deadline: 0, extensions: 0, ..one })
+            .collect();
         // Rows are ordered by their big-endian keys, in which negative IDs come last.
         leases.sort_by_key(|lease| lease.id.cast_unsigned());
         let leases = leases.iter().map(|one| (one.id.to_be_bytes().into(), one.encode_to_vec()));

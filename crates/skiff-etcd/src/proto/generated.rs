@@ -1027,7 +1027,7 @@ pub struct Command {
     pub user: ::core::option::Option<Principal>,
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14, 15, 16, 17"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -1067,6 +1067,12 @@ pub mod command {
         Reserve(super::Reservation),
         #[prost(message, tag = "15")]
         ChangeReservation(super::ReservationChange),
+        /// From here on, the fields need version 3.
+        /// The leader of this term renews and ends the leases from now on. No effect in another term.
+        #[prost(uint64, tag = "16")]
+        Keep(u64),
+        #[prost(message, tag = "17")]
+        Expire(super::Expiries),
     }
 }
 /// The user of a command, as a node has identified it.
@@ -1226,6 +1232,32 @@ pub struct Renewals {
     #[prost(int64, repeated, tag = "1")]
     pub leases: ::prost::alloc::vec::Vec<i64>,
 }
+/// The leases that the leader of `term` has seen expire. A lease stays if it has another deadline by
+/// now, and all stay in another term.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Expiries {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub leases: ::prost::alloc::vec::Vec<StoredLease>,
+}
+/// A member's call to the leader, which is not logged.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeeperRequest {
+    #[prost(int64, repeated, tag = "1")]
+    pub leases: ::prost::alloc::vec::Vec<i64>,
+    /// Without this, the call only asks for the time that is left.
+    #[prost(bool, tag = "2")]
+    pub renews: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeeperResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// For each lease, its TTL or the whole seconds that are left; -1 if only the log can tell.
+    #[prost(sint64, repeated, tag = "2")]
+    pub ttls: ::prost::alloc::vec::Vec<i64>,
+}
 /// A node's client URLs, and the settings that `apply` depends on.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Publish {
@@ -1316,6 +1348,11 @@ pub struct SnapshotHeader {
     pub auth: ::core::option::Option<StoredAuth>,
     #[prost(message, repeated, tag = "17")]
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+    /// The last term whose leader has kept the leases, and whether that leader still does.
+    #[prost(uint64, tag = "18")]
+    pub keeper_term: u64,
+    #[prost(bool, tag = "19")]
+    pub is_kept: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredAuth {
@@ -1379,6 +1416,9 @@ pub struct StoredLease {
     /// On the lease clock.
     #[prost(uint64, tag = "3")]
     pub deadline: u64,
+    /// How often the end of a keeper's term will still restart the TTL.
+    #[prost(uint32, tag = "4")]
+    pub extensions: u32,
 }
 /// Why a request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -1,8 +1,13 @@
 //! The node, as the services use it: commands, reads and response headers.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use metrics::Counter;
+use prost::Message;
 use skiff::{CommandError, Consistency, Index, Node, ReadError, Role};
 use tokio::{
     sync::SetOnce,
@@ -15,12 +20,21 @@ use super::{User, call_metrics::described_counter, roster::Roster};
 use crate::{
     Store,
     error::Error,
-    proto::{Command, Outcome, Rejection, ResponseHeader, command::Kind},
+    lock,
+    proto::{
+        Command, KeeperRequest, KeeperResponse, Outcome, Rejection, ResponseHeader, command::Kind,
+    },
     store::{Auth, ROOT, validate},
 };
 
 /// The pause before a request that had no effect is tried again.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// A command outlasts its call by this much, so that the call ends with gRPC's error for its deadline.
+const DEADLINE_SLACK: Duration = Duration::from_millis(30);
+/// For this time after a refusal as overload, a follower checks its own lag before each command.
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(20);
+/// That check takes a round trip, so it allows at least this lag.
+const LAG_LIMIT_MIN: Duration = Duration::from_millis(250);
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,13 +54,15 @@ pub(crate) struct Backend {
     /// Set once the node has caught up with its cluster.
     ids: SetOnce<Ids>,
     failures: Counter,
+    /// When a command was last refused as overload.
+    overloaded_at: Mutex<Option<Instant>>,
 }
 
 impl Backend {
     pub(crate) fn new(node: Node<Store>) -> Self {
         let failures =
             described_counter("etcd_server_proposals_failed_total", "Commands that failed");
-        Self { node, ids: SetOnce::new(), failures }
+        Self { node, ids: SetOnce::new(), failures, overloaded_at: Mutex::default() }
     }
 
     /// Starts serving clients.
@@ -159,15 +175,48 @@ impl Backend {
     /// Executes a command, and waits until this node has applied it too. Otherwise the client's
     /// next serializable read or new watch could precede its own write.
     pub(crate) async fn execute(&self, user: &User, command: Kind) -> Result<Outcome, Error> {
-        let outcome = self.commit(user, command).await?;
+        self.execute_until(user, command, None).await
+    }
+
+    /// Like [`Self::execute`], for a call with a deadline. The leader refuses a command that would
+    /// miss it.
+    pub(crate) async fn execute_until(
+        &self,
+        user: &User,
+        command: Kind,
+        deadline: Option<Instant>,
+    ) -> Result<Outcome, Error> {
+        let left = || {
+            let left = deadline.map_or(Duration::MAX, |at| at - Instant::now() + DEADLINE_SLACK);
+            left.min(self.timeout())
+        };
+        let overloaded_at = *lock(&self.overloaded_at);
+        if overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY) {
+            Box::pin(self.check_lag(LAG_LIMIT_MIN.max(left() / 4))).await?;
+        }
+        let outcome = self.commit(user, command, left()).await?;
         self.conclude(outcome).await
     }
 
+    /// Refuses a command on a follower that lags by more than `limit`. TCP shares a full link unevenly,
+    /// so under overload one follower can fall seconds behind the quorum. The leader would admit its
+    /// commands, which would use the capacity and then time out while they wait for this node.
+    async fn check_lag(&self, limit: Duration) -> Result<(), Error> {
+        if self.node.role() == Role::Leader {
+            return Ok(());
+        }
+        match self.node.read_within(Consistency::max_age(limit), limit, |_| ()).await {
+            Err(ReadError::Timeout { .. }) => Err(Error::TooManyRequests),
+            // The command meets any other failure itself.
+            _ => Ok(()),
+        }
+    }
+
     /// Returns a command's outcome on the leader. This node may not have applied the command yet.
-    async fn commit(&self, user: &User, command: Kind) -> Result<Outcome, Error> {
+    async fn commit(&self, user: &User, command: Kind, limit: Duration) -> Result<Outcome, Error> {
         validate::command(&command)?;
         let command = Command { kind: Some(command), user: user.clone() };
-        self.propose(command).await.inspect_err(|_| self.failures.increment(1))
+        self.propose(command, limit).await.inspect_err(|_| self.failures.increment(1))
     }
 
     /// Waits until this node has applied a command, and turns a rejection into an error.
@@ -194,7 +243,7 @@ impl Backend {
     pub(super) async fn commit_as_root(&self, command: Kind) -> Result<Outcome, Error> {
         loop {
             let root = self.local_auth().await?.principal(ROOT, None);
-            let outcome = self.commit(&root, command.clone()).await?;
+            let outcome = self.commit(&root, command.clone(), self.timeout()).await?;
             if outcome.rejection() == Rejection::Accepted {
                 return Ok(outcome);
             }
@@ -207,13 +256,33 @@ impl Backend {
         }
     }
 
-    /// Repeats a command only if it certainly had no effect.
-    async fn propose(&self, command: Command) -> Result<Outcome, Error> {
+    /// Calls the keeper of the leases. The response is empty if the leader is no keeper yet.
+    pub(super) async fn ask_keeper(&self, request: KeeperRequest) -> Result<KeeperResponse, Error> {
+        let request = Bytes::from(request.encode_to_vec());
         let began = Instant::now();
         let mut left = self.timeout();
         loop {
+            match self.node.call_leader(request.clone(), left).await {
+                Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL && !self.is_out() => {}
+                Err(CommandError::Unsupported { .. }) => return Ok(KeeperResponse::default()),
+                result => return Ok(KeeperResponse::decode(result?).unwrap_or_default()),
+            }
+            sleep(RETRY_INTERVAL).await;
+            left = self.timeout().saturating_sub(began.elapsed());
+        }
+    }
+
+    /// Repeats a command only if it certainly had no effect.
+    async fn propose(&self, command: Command, limit: Duration) -> Result<Outcome, Error> {
+        let began = Instant::now();
+        let mut left = limit;
+        loop {
             match self.node.command_within(command.clone(), left).await {
                 Err(CommandError::NotLeader { .. }) if left > RETRY_INTERVAL && !self.is_out() => {}
+                Err(busy @ CommandError::Busy { .. }) => {
+                    *lock(&self.overloaded_at) = Some(Instant::now());
+                    return Err(busy.into());
+                }
                 // A node whose files are gone refuses writes as if its disk were full.
                 Err(CommandError::Full { reason })
                     if self.node.status().await.unready.is_some() =>
@@ -223,7 +292,7 @@ impl Backend {
                 result => return Ok(result?),
             }
             sleep(RETRY_INTERVAL).await;
-            left = self.timeout().saturating_sub(began.elapsed());
+            left = limit.saturating_sub(began.elapsed());
         }
     }
 }

@@ -226,7 +226,7 @@ impl Service {
         // A repeated call finds its key only if the client knows the lease.
         let is_resumable = lease != 0;
         if lease == 0 {
-            lease = self.grant(user, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+            lease = self.grant(user, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }, None).await?.id;
         }
         let (reply, result) = oneshot::channel();
         // A task, so that the key is removed if the client cancels the call.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use skiff::tls::Role;
+use tokio::time::Instant;
 
 use super::{Caller, Output, Service, User};
 use crate::{
@@ -41,9 +42,10 @@ impl Service {
         &self,
         user: &User,
         put: PutRequest,
+        deadline: Option<Instant>,
         output: &Output,
     ) -> Result<Bytes, Error> {
-        let outcome = self.backend.execute(user, Kind::Put(put.clone())).await?;
+        let outcome = self.backend.execute_until(user, Kind::Put(put.clone()), deadline).await?;
         if !put.prev_kv {
             let header = self.backend.header(outcome.revision);
             return output.one(PutResponse { header, prev_kv: None }).await;
@@ -58,9 +60,11 @@ impl Service {
         &self,
         user: &User,
         delete: DeleteRangeRequest,
+        deadline: Option<Instant>,
         output: &Output,
     ) -> Result<Bytes, Error> {
-        let outcome = self.backend.execute(user, Kind::Delete(delete.clone())).await?;
+        let outcome =
+            self.backend.execute_until(user, Kind::Delete(delete.clone()), deadline).await?;
         self.respond_to_write(outcome, output, move |reader, outcome, header| {
             Ok(DeleteRangeResponse { header, ..reader.applied_delete(&delete, outcome)? })
         })
@@ -74,12 +78,13 @@ impl Service {
         user: &User,
         txn: TxnRequest,
         caller: &Caller,
+        deadline: Option<Instant>,
         output: &Output,
     ) -> Result<Bytes, Error> {
         if has_operation(&txn, |request| !matches!(request, Request::RequestRange(_))) {
             caller.authorize(Role::Write, user, "Txn")?;
             let command = validate::txn_command(txn.clone(), self.settings.max_txn_ops)?;
-            let outcome = self.backend.execute(user, command).await?;
+            let outcome = self.backend.execute_until(user, command, deadline).await?;
             let build = move |reader: &mut Reader<'_>, outcome: &Outcome, header| {
                 Ok(TxnResponse { header, ..reader.applied_txn(&txn, outcome)? })
             };

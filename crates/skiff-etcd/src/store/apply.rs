@@ -11,7 +11,8 @@
 //! derived from the log entry. Its *log time* is a clock that leaders record in the entries.
 //!
 //! Work that no client requests is done by a *tick*, a command that the store's timer puts into the
-//! log. It ends expired leases, and runs the *sweep*, which frees compacted history.
+//! log. It runs the *sweep*, which frees compacted history, and ends the expired leases that no
+//! [keeper](super::leases) does.
 
 use std::sync::Arc;
 
@@ -24,14 +25,14 @@ use super::{DEFAULT_QUOTA, Plan, Record, SECOND, Store, leases, validate};
 use crate::{
     key_range::KeyRange,
     proto::{
-        AlarmType, Command, DeleteRangeRequest, Empty, KeyValue, LeaseGrantRequest, Outcome,
-        Principal, Publish, PutRequest, Rejection, Sweep, TxnRequest, command::Kind,
+        AlarmType, Command, DeleteRangeRequest, Empty, Expiries, KeyValue, LeaseGrantRequest,
+        Outcome, Principal, Publish, PutRequest, Rejection, Sweep, TxnRequest, command::Kind,
         request_op::Request,
     },
 };
 
-/// A tick releases this many changes, and ends leases until it has removed this many leases and
-/// keys.
+/// A tick releases this many changes. One command ends leases until it has removed this many leases
+/// and keys.
 const TICK_WORK: u64 = 2048;
 /// Compacted history stays in memory for this long. Nodes read their responses and watch events
 /// from it just after they apply a command, and a compaction may follow in the same batch.
@@ -56,11 +57,13 @@ impl StateMachine for Store {
     /// not carry its sender's role, so any such client could raise an alarm or change the revision.
     const CLIENT_COMMANDS: bool = false;
 
-    /// Version 1 adds users, roles and large transactions. Version 2 adds reservations.
-    const VERSION: u32 = 2;
+    /// Version 1 adds users, roles and large transactions. Version 2 adds reservations, and version 3
+    /// the keeper of the leases.
+    const VERSION: u32 = 3;
 
     fn required_version(command: &Command) -> u32 {
         match command.kind {
+            Some(Kind::Keep(_) | Kind::Expire(_)) => 3,
             Some(Kind::Reserve(_) | Kind::ChangeReservation(_)) => 2,
             Some(Kind::LargeTxn(_) | Kind::Auth(_)) => 1,
             _ => u32::from(command.user.is_some()),
@@ -69,7 +72,7 @@ impl StateMachine for Store {
 
     fn apply(&mut self, command: Command, at: At) -> Outcome {
         // The lease clock advances first, so that a grant or a renewal counts from this command.
-        self.leases.advance(at.time.0.saturating_sub(self.time));
+        self.leases.advance(at.time.0.saturating_sub(self.time), at.term.0);
         self.time = at.time.0;
         let first_change = self.keys.history().end();
         let mut outcome = Outcome { index: at.index.0, first_change, ..Outcome::default() };
@@ -130,7 +133,14 @@ impl Store {
     pub fn is_slow(command: &Command) -> bool {
         match &command.kind {
             Some(Kind::Delete(delete)) => !delete.range_end.is_empty(),
-            Some(Kind::Revoke(_) | Kind::Tick(_) | Kind::LargeTxn(_) | Kind::Auth(_)) => true,
+            Some(
+                Kind::Revoke(_)
+                | Kind::Tick(_)
+                | Kind::LargeTxn(_)
+                | Kind::Auth(_)
+                | Kind::Keep(_)
+                | Kind::Expire(_),
+            ) => true,
             Some(Kind::Txn(txn)) => {
                 let mut operations = txn.success.iter().chain(&txn.failure);
                 txn.compare.iter().any(|compare| !compare.range_end.is_empty())
@@ -177,6 +187,8 @@ impl Store {
             Kind::Auth(_)
                 | Kind::Renew(_)
                 | Kind::Tick(_)
+                | Kind::Keep(_)
+                | Kind::Expire(_)
                 | Kind::Alarm(_)
                 | Kind::Publish(_)
                 | Kind::Reserve(_)
@@ -216,6 +228,10 @@ impl Store {
                 outcome.ttls = renewals.leases.into_iter().map(renew).collect();
             }
             Kind::Tick(Empty {}) => self.tick(),
+            // A deposed leader's command can be forwarded to its successor.
+            Kind::Keep(term) if term != at.term.0 => {}
+            Kind::Keep(term) => self.leases.keep(term),
+            Kind::Expire(expiries) => self.expire(&expiries),
             Kind::Alarm(request) => outcome.alarms.extend(self.alarms.apply(&request)?),
             Kind::Publish(publish) => self.publish(publish),
             Kind::Reserve(reservation) => self.reservations.add(reservation)?,
@@ -391,6 +407,22 @@ impl Store {
     fn revoke(&mut self, id: i64) -> Option<u64> {
         let records = self.leases.remove(id)?;
         Some(self.delete_all(records, self.revision + 1))
+    }
+
+    /// Ends a bounded number of the leases that their keeper has seen expire. It logs the rest again.
+    fn expire(&mut self, expiries: &Expiries) {
+        // A later leader may have renewed them.
+        if self.leases.keeper() != Some(expiries.term) {
+            return;
+        }
+        let mut work = 0;
+        for expired in &expiries.leases {
+            // Another deadline means a logged renewal, or a new lease with that ID.
+            let current = self.leases.by_id().get(&expired.id);
+            if work < TICK_WORK && current.is_some_and(|lease| lease.deadline == expired.deadline) {
+                work += 1 + self.revoke(expired.id).unwrap_or(0);
+            }
+        }
     }
 
     /// Does a bounded part of the work that is due. The timer fires again for the rest.

@@ -38,6 +38,9 @@ impl Snapshots for Store {
 
     fn snapshot_version(&self) -> u32 {
         // Older members can restore the state until it uses a newer feature.
+        if self.leases.last_keeper() > 0 {
+            return 3;
+        }
         if self.reservations().next().is_some() {
             return 2;
         }
@@ -75,6 +78,8 @@ impl Store {
             alarms: self.alarms.raised(),
             auth: self.auth.to_stored(),
             reservations: self.reservations().cloned().collect(),
+            keeper_term: self.leases.last_keeper(),
+            is_kept: self.leases.keeper().is_some(),
         }
     }
 
@@ -109,7 +114,7 @@ impl Store {
             // this node's state hashes to the same value as that of the others.
             keys: Keyspace::with_history(History::after(header.first_change, header.base_hash)),
             // Leases expire by this clock, which advances only as commands are applied.
-            leases: Leases::at(header.lease_clock),
+            leases: Leases::from_header(&header),
             alarms: Alarms::restore(&header.alarms, header.is_full),
             // The field is absent if users and roles were never changed.
             auth: Auth::restore(header.auth.unwrap_or_default()).into(),

@@ -281,7 +281,8 @@ async fn a_lagging_node_asks_for_a_new_token_when_authentication_returns() {
 
 #[tokio::test]
 async fn the_log_has_no_password_and_earlier_releases_get_no_new_command() {
-    let Member { node, client, .. } = Member::alone().await;
+    // With timers, a keeper of the leases would raise the version as soon as all members support it.
+    let Member { node, client, .. } = Member::start(builder().timers(false), |_| {}).await;
     let version = async || node.read(Consistency::Local, Store::snapshot_version).await.unwrap();
     client.put("old", "").await;
     let last_old = node.applied();

@@ -78,9 +78,9 @@ async fn cancelled_lock_request_never_leaves_its_retry_holding_a_deleted_key() {
             calls.push(tokio::spawn(lock(client.clone(), waiter)));
             until(async || client.get(&key).await.kvs.iter().any(|kv| kv.version == version)).await;
         }
-        let applied = client.status().await.raft_applied_index;
         calls.remove(usize::from(!cancels_first)).abort();
-        until(async || client.status().await.raft_applied_index > applied + 2).await;
+        // A withdrawal that leaves the key in place cannot be awaited.
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
         client.revoke(holder).await;
         // The other call either holds the lock with its key in place, or fails.
         let has_won = calls.remove(0).await.unwrap().is_ok();

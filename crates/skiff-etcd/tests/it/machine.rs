@@ -89,12 +89,14 @@ fn the_store_passes_the_simulators_check() {
 struct Timed {
     store: Store,
     now: LogTime,
+    term: u64,
 }
 
 impl Timed {
     fn apply(&mut self, command: impl Into<Command>) -> Outcome {
         let mut at = At::default();
         at.time = self.now;
+        at.term = skiff::Term(self.term);
         self.store.apply(command.into(), at)
     }
 
@@ -164,6 +166,47 @@ fn etcd_deposed_leader_revokes_no_renewed_lease() {
     timed.now = due;
     timed.apply(expiry);
     assert!(timed.store.get(b"k").is_some());
+}
+
+/// The expiry of lease 1, as a keeper logs it if that lease has this deadline in seconds.
+fn expiry(term: u64, deadline: u64) -> Kind {
+    let lease = StoredLease { id: 1, deadline: deadline * 1_000_000_000, ..StoredLease::default() };
+    Kind::Expire(Expiries { term, leases: vec![lease] })
+}
+
+#[test]
+fn only_the_current_keeper_ends_a_kept_lease_and_a_logged_renewal_overrules_it() {
+    let mut timed = Timed { term: 1, ..Timed::default() };
+    timed.apply(Kind::Keep(1));
+    timed.put_leased("k", 1, 10);
+    assert_eq!(timed.run_for(60 * SECOND), 0);
+    timed.apply(Kind::Tick(Empty {}));
+    timed.apply(Kind::Renew(Renewals { leases: vec![1] }));
+    timed.apply(expiry(1, 10));
+    timed.term = 2;
+    timed.apply(Kind::Keep(2));
+    timed.apply(Kind::Keep(1));
+    timed.apply(expiry(1, 70));
+    assert!(timed.store.get(b"k").is_some());
+
+    let restored = restore(&timed.snapshot()).unwrap();
+    assert_eq!((restored.digest(), restored.snapshot_version()), (timed.store.digest(), 3));
+    timed.apply(expiry(2, 70));
+    assert!(timed.store.get(b"k").is_none());
+}
+
+#[test]
+fn the_timer_takes_over_from_a_keeper_with_a_whole_ttl() {
+    let mut timed = Timed { term: 1, ..Timed::default() };
+    timed.apply(Kind::Keep(1));
+    timed.put_leased("k", 1, 10);
+    timed.run_for(60 * SECOND);
+    timed.term = 2;
+    timed.apply(Kind::Put(put("other", "")));
+    timed.run_for(9 * SECOND);
+    assert!(timed.store.get(b"k").is_some());
+    timed.run_for(SECOND);
+    assert!(timed.store.get(b"k").is_none());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use skiff_etcd::proto::{LeaseId, LeaseResponse};
+use skiff_etcd::proto::{LeaseId, LeaseResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use tokio::time::{Instant, interval};
 
 use crate::{
@@ -16,26 +16,43 @@ async fn keep_alive(client: &Client, id: i64) -> Duplex<LeaseId, LeaseResponse> 
 }
 
 #[tokio::test]
-async fn steady_renewals_share_log_entries() {
+async fn steady_renewals_need_no_log_entries() {
     const RENEWALS: usize = 800;
-    const BURST: u128 = 256;
     let member = Member::alone().await;
     let id = member.client.grant(600).await;
-    let began = Instant::now();
-    let before = member.node.applied();
     let mut stream = keep_alive(&member.client, id).await;
+    stream.next().await;
+    let before = member.node.applied();
     let mut rate = interval(Duration::from_millis(3));
-    for _ in 1..RENEWALS {
+    for _ in 0..RENEWALS {
         rate.tick().await;
         stream.requests.send(LeaseId { id }).unwrap();
     }
     for _ in 0..RENEWALS {
         assert_eq!(stream.next().await.ttl, 600);
     }
-    let entries = u128::from(member.node.applied().0 - before.0);
-    // After the burst, each second has 20 batches and a few entries of the node itself.
-    let allowed = BURST + began.elapsed().as_millis() / 40 + 5;
-    assert!(entries <= allowed, "{entries} entries, of which {allowed} are allowed");
+    // The node has a few entries of its own.
+    let entries = member.node.applied().0 - before.0;
+    assert!(entries <= 5, "{entries} entries");
+}
+
+#[tokio::test]
+async fn every_member_reports_the_time_since_the_last_renewal() {
+    let cluster = Cluster::new().await;
+    let follower = cluster.follower().await;
+    let id = follower.client.grant(600).await;
+    let left = async |member: &Member| {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let response = member.client.call("Lease/LeaseTimeToLive", request).await;
+        response.map(|it: LeaseTimeToLiveResponse| it.ttl).unwrap()
+    };
+    until(async || left(follower).await <= 597).await;
+    let sent_at = Instant::now();
+    keep_alive(&follower.client, id).await.next().await;
+    for member in &cluster.members {
+        let left = left(member).await;
+        assert!((599 - sent_at.elapsed().as_secs().cast_signed()..600).contains(&left), "{left}");
+    }
 }
 
 #[tokio::test]

@@ -42,6 +42,11 @@ const REJECTION_PREFIX: &[u8] = br#"{"rejected":true,"#;
 /// program's command with the value `-0.5` would match too.
 pub(crate) const LOCK_PREFIX: &[u8] = br#"{"$skiff.lock":-0,"#;
 
+/// Whether a command renews a lock; see `Claim.send` in `lib/lock.js`.
+pub(crate) fn is_lock_renewal(command: &[u8]) -> bool {
+    command.strip_prefix(LOCK_PREFIX).is_some_and(|rest| rest.starts_with(br#""op":"renew","#))
+}
+
 /// JSON text. Nothing of it stands for nothing, the `undefined` of JavaScript. A command may start
 /// with a [header](super::versions).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -24,7 +24,7 @@ use super::{
     cluster::{Cluster, RETRY_DELAY},
     link::Attempt,
 };
-use crate::response::merge_outcome;
+use crate::{backoff::Backoff, response::merge_outcome};
 
 const NO_LEADER: Refused = Refused::NotLeader { leader: None };
 
@@ -71,6 +71,7 @@ impl Cluster {
         mut policy: Policy<'_>,
         deadline: Instant,
     ) -> (String, Attempt) {
+        let mut backoff = Backoff::new();
         loop {
             let (address, attempt) = self.attempt(ask.clone(), route, deadline).await;
             let again = match (&mut policy, &attempt) {
@@ -88,6 +89,8 @@ impl Cluster {
                     again
                 }
                 (_, Attempt::Answered(Ok(_))) => false,
+                // The request had no effect, and the node is still the right one.
+                (_, Attempt::Answered(Err(Refused::Busy { .. }))) => backoff.wait(deadline).await,
                 // The session makes every retry safe. `doubt` remembers an attempt that may have
                 // been applied, so that a later rejection is not reported as having had no effect.
                 (Policy::InSession { doubt }, _) => {
@@ -239,7 +242,6 @@ const fn is_transient(error: &CommandError) -> bool {
             | CommandError::Disconnected
             | CommandError::Stopped { .. }
             | CommandError::Timeout { .. }
-            | CommandError::Busy { .. }
             | CommandError::SessionsFull { .. }
     )
 }

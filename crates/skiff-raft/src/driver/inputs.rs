@@ -58,6 +58,7 @@ impl Driver {
                 self.leader_tasks.set_available(is_available, &mut self.replica, self.now);
             }
             Message::Notice(notice) => self.notify(notice),
+            Message::ServeLeaderCalls(sender) => self.leader_calls = Some(sender),
             Message::CheckSpace => self.storage.check_space(self.now),
             // The sender waits for this drop, which shows that its earlier messages are handled.
             Message::Barrier(reply) => drop(reply),

@@ -181,6 +181,7 @@ impl Driver {
                 self.machine.query(Query { token, bytes: query, until }, self.now);
             }
 
+            Job::LeaderCall { token, term, call } => self.serve_leader_call(token, term, call),
             Job::ReadReady { token, .. } => self.callers.allow_read(token),
             Job::Respond { token, response } => self.callers.respond(token, response),
             Job::Refuse { token, reason } => {

@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 
 use super::{
     feed_copy::Chunk,
+    leader_calls::LeaderCallSender,
     network::ClientMessage,
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
@@ -144,6 +145,8 @@ pub(crate) enum Message {
     Notice(Notice),
     /// The application's conditions from one source.
     Conditions(&'static str, Vec<crate::Condition>),
+    /// The application serves the calls to this leader from now on.
+    ServeLeaderCalls(LeaderCallSender),
     /// The free space of the host's disk has changed.
     CheckSpace,
     /// Dropped when the driver has handled all earlier messages.

@@ -31,7 +31,7 @@ use metrics::Counter;
 use skiff_replica::{
     Index, Input, Instant, LinkId, Outcome, Refused, Replica, Token,
     core::NodeId,
-    transport::{Answer, Body, Connection, Envelope, Inbox, NotSent, Signal, Transport},
+    transport::{Answer, Ask, Body, Connection, Envelope, Inbox, NotSent, Signal, Transport},
 };
 use tracing::{Span, debug, warn};
 
@@ -200,7 +200,10 @@ impl Network {
             self.clients.answered(link, size_of(&envelope), now);
         }
         let admitted = match &envelope.body {
-            Body::Request(request) => self.forwarding.admit(link, Token(request.id), envelope),
+            // A call must not wait behind commands, and its caller keeps few in flight.
+            Body::Request(request) if !matches!(request.ask, Ask::LeaderCall(_)) => {
+                self.forwarding.admit(link, Token(request.id), envelope)
+            }
             _ => Some(envelope),
         };
         if let Some(envelope) = admitted {
@@ -415,7 +418,7 @@ mod tests {
     };
 
     use bytes::Bytes;
-    use skiff_replica::transport::{Ask, MemoryNetwork, Request};
+    use skiff_replica::transport::{MemoryNetwork, Request};
 
     use super::*;
 

@@ -101,6 +101,13 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
+    /// Marks the encoded commands that must be committed in time under any load. Internal.
+    #[doc(hidden)]
+    pub const fn urgent_commands(mut self, is_urgent: fn(&[u8]) -> bool) -> Self {
+        self.machine.machine_type.is_urgent = Some(is_urgent);
+        self
+    }
+
     /// Hands each request of a client to `screen`, which must not block, and which admits or answers
     /// the request now or later. Call it after the state machine is set. Internal.
     #[doc(hidden)]

@@ -5,14 +5,20 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::pin,
     task::Poll,
+    time::Duration,
 };
 
-use skiff_replica::{Notice, Snapshots, Term};
-use tokio::sync::watch;
+use bytes::Bytes;
+use skiff_replica::{CommandError, LocalRequest, Notice, Snapshots, Term};
+use tokio::sync::{mpsc, watch};
 
 use super::Node;
 use crate::{
-    driver::leader_tasks::{Registry, Runs},
+    driver::{
+        leader_calls::LeaderCall,
+        leader_tasks::{Registry, Runs},
+        mailbox::Message,
+    },
     error::NodeError,
     status::Role,
 };
@@ -215,6 +221,28 @@ impl<M: Snapshots> Node<M> {
     /// This does not block and needs no runtime, so a watchdog thread can call it.
     pub fn set_available(&self, available: bool) {
         self.shared.mailbox.notify(Notice::Available(available));
+    }
+
+    /// Sends a request to the application on the leader, which receives it from
+    /// [`leader_calls`](Self::leader_calls). It needs a quorum, but no disk and no state machine. Up
+    /// to 16 KiB, it also overtakes the entries on the network. Internal; not a stable API.
+    #[doc(hidden)]
+    pub async fn call_leader(
+        &self,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, CommandError> {
+        Ok(self.admin_request(LocalRequest::LeaderCall(request), timeout).await?)
+    }
+
+    /// The calls that reach this node while it leads. The receiver replaces any earlier one.
+    /// Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_calls(&self) -> mpsc::UnboundedReceiver<LeaderCall> {
+        let (sender, calls) = mpsc::unbounded_channel();
+        self.shared.mailbox.put(Message::ServeLeaderCalls(sender));
+        calls
     }
 
     /// Reacts to the failure of a leader task in `term`. Shared with the Node.js addon; not a stable

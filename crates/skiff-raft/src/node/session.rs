@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use crate::{
+    backoff::Backoff,
     clock::deadline_after,
     driver::{mailbox::Request, reply},
     response::{IN_DOUBT, decode_response, decode_u64, merge_outcome},
@@ -115,6 +116,7 @@ impl<M: Snapshots> Session<M> {
     async fn run(&mut self) -> Result<M::Response, CommandError> {
         let deadline = deadline_after(self.node.options().command_timeout);
         let Some(pending) = &mut self.pending else { return Err(CommandError::Acknowledged) };
+        let mut backoff = Backoff::new();
         loop {
             let session = self.id.0;
             let number = self.number;
@@ -130,15 +132,21 @@ impl<M: Snapshots> Session<M> {
                 }
                 Err(error) => error,
             };
-            let again = should_retry(&error, pending.doubt.is_some()) && Instant::now() < deadline;
+            let is_busy = matches!(error, CommandError::Busy { .. });
+            let mut again =
+                should_retry(&error, pending.doubt.is_some()) && Instant::now() < deadline;
             let error = merge_outcome(&mut pending.doubt, error);
+            if again && is_busy {
+                again = backoff.wait(deadline).await;
+            } else if again {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
             if !again {
                 if error.outcome() != Outcome::Unknown {
                     self.pending = None;
                 }
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

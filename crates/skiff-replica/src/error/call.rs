@@ -19,7 +19,8 @@ pub enum CommandError {
         /// The leader, if known.
         leader: Option<Leader>,
     },
-    /// Too many requests are pending. The command was not applied: retry later.
+    /// The command would wait beyond its deadline, or too many requests are pending. The command was
+    /// not applied: retry later.
     #[error("too many pending requests ({bytes} bytes): try again later")]
     Busy {
         /// The size of the pending requests in bytes.

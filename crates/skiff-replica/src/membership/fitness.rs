@@ -11,7 +11,7 @@ const LATENCY_TIMEOUTS: u64 = 20;
 /// Two slow writes within this many times `max_election_timeout` withdraw the node's priority.
 const ERRATIC_TIMEOUTS: u64 = 10;
 
-/// A failed leader task impairs its node for this many times `max_election_timeout`.
+/// A failure as the leader impairs a node for this many times `max_election_timeout`.
 const PENALTY_TIMEOUTS: u64 = 100;
 
 /// The penalty doubles with each failure, at most this often. It starts afresh once the longest
@@ -26,7 +26,7 @@ pub(crate) struct Application {
     penalty: Option<Penalty>,
 }
 
-/// The time for which a failed leader task impairs its node.
+/// The time for which a node is impaired because its leader task has failed, or its entries were lost.
 #[derive(Clone, Copy, Debug)]
 struct Penalty {
     /// When the penalty ends.
@@ -44,7 +44,7 @@ impl Application {
         self.is_unavailable = !is_available;
     }
 
-    pub(crate) fn leader_task_failed(&mut self, local: &Local) {
+    pub(crate) fn leadership_failed(&mut self, local: &Local) {
         let length =
             |doublings| local.timeouts.election.saturating_mul(PENALTY_TIMEOUTS << doublings);
         let recent = self.penalty.filter(|last| local.now.since(last.end) < length(DOUBLINGS_MAX));

@@ -19,9 +19,14 @@ impl Replica {
         operation: &Operation,
     ) -> Option<Refused> {
         let local = &self.cx.local;
+        let is_member = || self.cx.links().peer(link).is_some_and(Peer::is_member);
+        if matches!(operation, Operation::LeaderCall(_)) && !is_member() {
+            let message = "permission denied: only members may call the leader's application";
+            return Some(Refused::denied(message.to_owned()));
+        }
         if local.members_only == MembersOnly::Never
             || matches!(operation, Operation::Status)
-            || self.cx.links().peer(link).is_some_and(Peer::is_member)
+            || is_member()
         {
             return None;
         }

@@ -21,6 +21,7 @@ use crate::{
     input::Input,
     membership::replacement,
     repair::RepairServer,
+    requests::Stage,
     types::{MachineErrorKind, is_remote},
 };
 
@@ -53,9 +54,12 @@ impl Replica {
                 cx.peers.connect_failed(link, reason, &mut cx.local)
             }
             Input::Cancel { token } => self.cancel(token),
-            // The driver has produced the response for a request that arrived over a connection. It
-            // answers local callers itself.
-            Input::Responded { token, result } if is_remote(token) => {
+            // The driver has produced the response for a request that arrived over a connection, or
+            // for a call to this leader. It answers other local callers itself.
+            Input::Responded { token, result }
+                if is_remote(token)
+                    || matches!(cx.requests.stage(token), Some(Stage::Responding)) =>
+            {
                 match result {
                     Ok(response) => cx.respond(token, response),
                     Err(refused) => cx.refuse(token, refused),
@@ -279,6 +283,7 @@ impl Replica {
         if !self.is_asleep() && self.raft().and_then(Raft::deadline).is_some_and(|at| at <= now) {
             self.phase.step_core(now, core::Input::Timeout);
         }
+        self.check_replication();
         self.seek_successor();
         Ok(())
     }

@@ -5,9 +5,13 @@ use skiff_transport::{Body, Fitness, Profile};
 
 use super::{Replica, phase::Phase};
 use crate::{
+    event::Event,
     membership::{fitness, shutdown::Shutdown},
     types::LinkId,
 };
+
+const ENTRIES_LOST: &str = "this node has stepped down, because its heartbeats reach the other \
+    voters but its entries do not; check whether its network drops large packets, as with a wrong MTU";
 
 impl Replica {
     /// The term in which leader tasks may run: this node leads, has caught up, and is not about to
@@ -52,6 +56,21 @@ impl Replica {
         // refused.
         if was_deferring && !self.transfers.defers_commands() {
             self.route_deferred();
+        }
+    }
+
+    /// Ends the leadership of a node whose entries reach no quorum. A transfer could not succeed,
+    /// because its target would need those entries first.
+    pub(super) fn check_replication(&mut self) {
+        let Some(member) = self.phase.member() else { return };
+        let local = &mut self.cx.local;
+        // The groups of a host share a send queue, which drops entries when it is full.
+        let counts_gaps = local.settings.group.is_none();
+        if member.raft.cannot_replicate(counts_gaps) {
+            member.raft.stand_aside(local.now);
+            // Otherwise the node's priority would bring the leadership back at once.
+            self.application.leadership_failed(local);
+            local.emit(Event::Remark(ENTRIES_LOST.to_owned()));
         }
     }
 

@@ -69,7 +69,7 @@ impl Replica {
                 self.change_profile(now, |replica| replica.application.set_available(is_on));
             }
             Notice::LeaderTaskFailed => self.change_profile(now, |replica| {
-                replica.application.leader_task_failed(&replica.cx.local);
+                replica.application.leadership_failed(&replica.cx.local);
             }),
             Notice::DiskHung(is_hung) => {
                 self.change_profile(now, |replica| replica.cx.log.set_hung(is_hung));

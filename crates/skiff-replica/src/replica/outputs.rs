@@ -143,8 +143,14 @@ impl Replica {
                 }
                 _ => return cx.requests.read_ready(token, index),
             },
-            // A membership change or a leadership transfer has succeeded.
-            Output::Done { token } => changes::finished(token, &mut member.raft, cx),
+            Output::Done { token } => match cx.requests.stage(token) {
+                Some(Stage::Confirming(call)) => {
+                    let call = call.clone();
+                    return self.call_confirmed(token, call);
+                }
+                // A membership change or a leadership transfer has succeeded.
+                _ => changes::finished(token, &mut member.raft, cx),
+            },
             Output::Rejected { token, reason } => self.rejected(token, reason),
             Output::Event(event) => {
                 let event = self.core_event(event)?;

@@ -17,19 +17,18 @@
 
 use bytes::Bytes;
 use skiff_core::{self as core, Instant, NodeId, Raft, Reject, Token};
-use skiff_transport::{Answer, Ask, Consistency, Envelope, Request};
+use skiff_transport::{Answer, Ask, Consistency, Request};
 
 use super::{Replica, phase::Phase, report};
 use crate::{
-    apply::{fields, records},
     commit_status::CommitStatus,
     error::{NoSnapshot, Refused},
     job::Job,
     local::SECOND,
     membership::{changes, shutdown::Shutdown},
     peers::supersession,
-    requests::{Operation, Path, Stage, validation},
-    sessions::{HoldChange, Proposal},
+    requests::{Operation, Stage, validation},
+    sessions::Proposal,
     types::{LinkId, is_remote},
 };
 
@@ -55,7 +54,11 @@ impl Replica {
         };
         let Some(operation) = operation else { return self.cx.peers.count_dropped() };
         // These time out with a specific reason, which must reach the client before its deadline.
-        if let Operation::Change(_) = operation {
+        let has_reason = match &operation {
+            Operation::Command(Proposal::Command(bytes)) => self.cx.local.settings.is_urgent(bytes),
+            operation => matches!(operation, Operation::Change(_)),
+        };
+        if has_reason {
             timeout_ms -= timeout_ms / 16;
         } else if self.needs_replay(&operation) {
             timeout_ms -= timeout_ms / 4;
@@ -173,7 +176,10 @@ impl Replica {
         let rival = self.cx.peers.rival(self.cx.local.now)?;
         let uses_data = matches!(
             operation,
-            Operation::Command(_) | Operation::Read(_) | Operation::Query { .. }
+            Operation::Command(_)
+                | Operation::Read(_)
+                | Operation::Query { .. }
+                | Operation::LeaderCall(_)
         );
         uses_data.then(|| {
             Refused::other_instance(format!(
@@ -205,6 +211,7 @@ impl Replica {
                 None => self.route(token, Operation::Change(change)),
                 Some(refused) => cx.refuse(token, refused),
             },
+            (Operation::LeaderCall(call), _) => self.call_leader(token, call),
             // The driver builds and encodes the status, and returns it as `Input::Responded`.
             (Operation::Status, _) => {
                 cx.requests.advance(token, Stage::Responding);
@@ -305,193 +312,8 @@ impl Replica {
         }
     }
 
-    /// On a member, appends a command if this node leads, and otherwise forwards it to the leader.
-    ///
-    /// An arm of the `match` that does not return leaves the command to be deferred at the end.
-    /// Deferred commands are routed again at least once per heartbeat interval, while a leader is
-    /// reachable.
-    fn route_command(&mut self, token: Token, proposal: Proposal) {
-        // Free space and the members' versions can change, so each attempt checks them again.
-        if let Some(refused) = self.check_command(token, &proposal) {
-            if refused.is_by_storage() && self.may_skip_advance(&proposal) {
-                return self.cx.respond(token, Bytes::new());
-            }
-            return self.refuse_command(token, proposal, refused);
-        }
-        // This never returns: `route` calls only for a member, and nothing above changes the phase.
-        let Some(member) = self.phase.member() else { return };
-        // The environment entry waits for the same record, so this must come first.
-        let awaits_record = records::awaits_own_record(&mut member.raft, &self.cx);
-        // If the state machine needs the leader's wall clock, the leader writes that in an
-        // environment entry, which must precede the first command of its term.
-        self.write_environment();
-        let Some(member) = self.phase.member() else { return };
-        let cx = &mut self.cx;
-        // Only a leader waits here: until it has raised the feature level that the command needs,
-        // or until it has applied the entries of earlier terms and so knows how much of its storage
-        // quota is used. `awaits_feature_level` itself proposes the new level, once all members
-        // support it.
-        let must_wait = awaits_record
-            || validation::awaits_feature_level(&proposal, &mut member.raft, &cx.local)
-            || validation::awaits_quota_usage(&member.raft, &cx.local);
-        // This follows any raise of the feature level, which may make the command strict.
-        let verdict =
-            proposal.command().map(|command| fields::check(command, &mut member.raft, cx));
-        let must_wait = match verdict {
-            Some(fields::Verdict::Refuse(refused)) => return cx.refuse(token, refused),
-            Some(fields::Verdict::Wait) => true,
-            Some(fields::Verdict::Proceed) | None => must_wait,
-        };
-        // A sole voter stays the leader, and needs no connection.
-        let is_held = self.pause.holds_commands(member.current_at(), cx.local.now)
-            && !member.raft.membership().has_quorum(|id| id == cx.local.id())
-            && (member.raft.is_leader()
-                || cx.requests.may_forward_proposal(token, &proposal, &cx.local));
-        match member.raft.leader() {
-            _ if must_wait => {}
-            None => return self.defer_or_refuse(token, Operation::Command(proposal)),
-            // The process was paused, so that leader or the connection to it may be gone.
-            Some(_) if is_held => member.refresh(cx.local.now),
-            // During a leadership transfer, commands wait for the next leader.
-            Some(_) if member.raft.is_leader() && member.raft.holds_proposals() => {}
-            // An ordered command waits while an earlier one is deferred or was forwarded.
-            Some(_) if member.raft.is_leader() && cx.requests.would_overtake(token, None) => {}
-            // The core refused the environment entry because its backlog of uncommitted or
-            // unapplied entries is full. A smaller command might fit, but must not overtake that
-            // entry. It gets `Busy`, like any command that meets a full backlog, so that its caller
-            // slows down. `bytes` only informs the caller, and estimates that backlog.
-            Some(_) if member.raft.is_leader() && self.environment.is_blocked() => {
-                let bytes = cx.log.bytes_after(member.applied()).try_into().unwrap_or(usize::MAX);
-                return cx.refuse(token, Refused::Busy { bytes });
-            }
-            // A request to compare the members' states shares a pending digest entry, at which each
-            // member hashes its state. `compare` returns `false` if that entry cannot be appended
-            // yet.
-            Some(_) if member.raft.is_leader() && proposal == Proposal::Digest => {
-                if member.compare(token, cx) {
-                    // The profile tells the members that the entry was requested.
-                    return self.broadcast_profile();
-                }
-            }
-            Some(_) if member.raft.is_leader() => {
-                let size = proposal.size();
-                // If a snapshot replaces the entry before it is applied here, the response is lost.
-                // The caller of a session is then told to retry, which yields the response.
-                let in_session = matches!(proposal, Proposal::Session(_));
-                // An entry that opens a session carries this leader's limits, so that all nodes
-                // enforce the same ones.
-                let payload = proposal.into_payload(cx.local.session_limits());
-                // If the core rejects the entry, it reports that later as an output for this token.
-                if let Some(position) = member.append(token, payload, &cx.local) {
-                    // The entry counts against the free space even before it is written.
-                    cx.log.appended(size);
-                    cx.requests.advance(token, Stage::Appended { position, in_session });
-                    // The client's next read at the forwarding node may wait for this entry.
-                    if let Some(link) = cx.requests.forwarded_from(token)
-                        && let Some(peer) = cx.links().peer(link)
-                    {
-                        member.raft.last_entry_awaited_by(peer.node);
-                    }
-                }
-                return;
-            }
-            // Forwarding is off, or the command has used up its hops, so the caller is redirected.
-            Some(_) if !cx.requests.may_forward_proposal(token, &proposal, &cx.local) => {
-                return cx.refuse(token, Refused::NotLeader { leader: self.phase.view().leader() });
-            }
-            // The command is deferred if the leader is disconnected or shutting down.
-            Some(leader) => {
-                // Large and small commands travel on different sockets of a connection, so even on
-                // one link an ordered command could overtake another.
-                let is_bulk = Envelope::is_bulk_content(proposal.size());
-                if let Some(link) = self.link_to_leader(leader)
-                    && !self.cx.requests.would_overtake(token, Some(Path { link, is_bulk }))
-                {
-                    return match self.cx.requests.forward(token, link, proposal, &self.cx.local) {
-                        Ok(request) => self.cx.send(link, request),
-                        Err(busy) => self.cx.refuse(token, busy),
-                    };
-                }
-            }
-        }
-        self.defer(token, Operation::Command(proposal));
-    }
-
-    /// The reason to refuse a command that this node would now append or forward.
-    fn check_command(&self, token: Token, proposal: &Proposal) -> Option<Refused> {
-        let raft = self.raft()?;
-        let cx = &self.cx;
-        if !raft.is_leader() {
-            // A follower that will not forward the command defers or redirects it unchecked.
-            let will_forward = raft.leader().is_some()
-                && cx.requests.may_forward_proposal(token, proposal, &cx.local);
-            if !will_forward {
-                return None;
-            }
-        } else if !raft.holds_proposals()
-            && let Some(full) =
-                validation::check_space(proposal, raft, cx.space(), cx.links(), &cx.local)
-            && !self.frees_held_log(proposal, raft)
-        {
-            return Some(full);
-        } else if let (Phase::Member(member), Some(_)) =
-            (&self.phase, cx.local.settings.quota_bytes)
-            && !validation::awaits_quota_usage(raft, &cx.local)
-            && let pending = cx.log.bytes_after(member.applied())
-            && let Some(full) =
-                validation::check_quota(proposal, self.quota_usage, pending, &cx.local)
-        {
-            return Some(full);
-        }
-        validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
-    }
-
-    /// Whether a proposal may use the space that remains after the reserve, because the node could
-    /// otherwise never compact its log again.
-    fn frees_held_log(&self, proposal: &Proposal, raft: &Raft) -> bool {
-        let Proposal::Hold(change) = proposal else { return false };
-        !self.cx.space().is_unwritable() && self.retention.is_freed_by(change, raft, &self.cx)
-    }
-
-    /// Whether a proposal that lacks space succeeds without an entry. The hold then keeps more than
-    /// its consumer needs, which is safe. After an error, the consumer would start at the hold
-    /// again, and never reach an advance that frees the log.
-    fn may_skip_advance(&self, proposal: &Proposal) -> bool {
-        let Proposal::Hold(change) = proposal else { return false };
-        let HoldChange::Hold(hold) = &**change else { return false };
-        let Phase::Member(member) = &self.phase else { return false };
-        // An entry that is not applied yet may release the hold, and the proposal would create it.
-        let knows_holds = member.applied() >= member.raft.committed();
-        let is_advance = knows_holds && self.retention.find(&hold.name, &self.cx).is_some();
-        // Such a store refuses a long advance too, which the consumer must then repeat.
-        is_advance && !self.cx.space().is_unwritable()
-    }
-
-    /// Refuses a command. A leader without space defers it instead if a leadership transfer may
-    /// succeed, so that the next leader can append it.
-    fn refuse_command(&mut self, token: Token, proposal: Proposal, refused: Refused) {
-        if refused.is_by_storage() {
-            let was_deferring = self.transfers.defers_commands();
-            let is_new = self.cx.requests.is_new(token);
-            // A leader that is measured as full has sought a successor since that measurement.
-            if is_new && self.cx.space().why_full().is_none() {
-                self.seek_successor();
-            }
-            // A command that was deferred before does not wait for a transfer in progress again.
-            if self.transfers.defers_commands()
-                || (is_new && self.raft().is_some_and(Raft::holds_proposals))
-            {
-                if !was_deferring {
-                    self.broadcast_hello();
-                }
-                return self.defer(token, Operation::Command(proposal));
-            }
-        }
-        self.cx.refuse(token, refused);
-    }
-
     /// The connection for forwarding to the leader, unless the leader is shutting down.
-    fn link_to_leader(&self, leader: NodeId) -> Option<LinkId> {
+    pub(super) fn link_to_leader(&self, leader: NodeId) -> Option<LinkId> {
         let links = self.cx.links();
         links.path(leader).filter(|_| links.hello_of(leader).is_none_or(|hello| !hello.leaving))
     }
@@ -500,20 +322,20 @@ impl Replica {
     pub(super) fn answered(&mut self, on: LinkId, answer: Answer) {
         let token = Token(answer.id);
         let result = answer.result.map_err(Refused::from);
-        // Only the connection that carried the command may answer it. Any other answer is for a
+        // Only the connection that carried the request may answer it. Any other answer is for a
         // membership change, or is stale and ignored there.
-        let command = match self.cx.requests.stage(token) {
-            Some(Stage::Forwarded { link, command }) if *link == on => command.clone(),
-            _ => return changes::answered(token, on, result, &mut self.cx),
-        };
-        match result {
-            Ok(response) => self.cx.respond(token, response),
-            // Only this refusal proves that the command was not appended, so a retry is safe.
-            // An ordered command is not retried, because a later one may have been appended.
-            Err(Refused::NotLeader { .. }) if !self.cx.requests.is_ordered(token) => {
-                self.defer(token, Operation::Command(command));
+        match self.cx.requests.stage(token) {
+            Some(Stage::Forwarded { link, command, left }) if *link == on => {
+                self.command_answered(token, command.clone(), *left, result);
             }
-            Err(refused) => self.cx.refuse(token, refused),
+            Some(Stage::CallForwarded { link }) if *link == on => match result {
+                Ok(response) => self.cx.respond(token, response),
+                Err(refused) => self.cx.refuse(token, refused),
+            },
+            None if matches!(result, Err(Refused::Busy { .. })) => {
+                return self.overload.forward_refused_late(self.cx.local.now);
+            }
+            _ => return changes::answered(token, on, result, &mut self.cx),
         }
         // Ordered commands may have waited for this answer.
         if self.cx.requests.can_resume_order() {
@@ -563,7 +385,7 @@ impl Replica {
     }
 
     /// Handles a request that needs a leader while none is known.
-    fn defer_or_refuse(&mut self, token: Token, operation: Operation) {
+    pub(super) fn defer_or_refuse(&mut self, token: Token, operation: Operation) {
         // Changes of the membership and of feed holds are forwarded even if forwarding is off.
         let may_wait =
             matches!(operation, Operation::Change(_) | Operation::Command(Proposal::Hold(_)))
@@ -574,7 +396,7 @@ impl Replica {
         self.defer(token, operation);
     }
 
-    fn defer(&mut self, token: Token, operation: Operation) {
+    pub(super) fn defer(&mut self, token: Token, operation: Operation) {
         match self.cannot_lead().filter(|_| matches!(operation, Operation::Command(_))) {
             Some(full) => self.cx.refuse(token, full),
             None => self.cx.defer(token, operation),

@@ -30,6 +30,7 @@ use super::{Replica, phase::Phase};
 use crate::{
     apply::records,
     input::{CommandMode, LocalCommand},
+    overload::Ahead,
     requests::validation,
 };
 
@@ -91,6 +92,18 @@ impl Replica {
         if !cx.space().fits_run(size)
             || validation::full_quorum(raft, cx.links(), local).is_some()
             || local.settings.quota_bytes.is_some_and(exceeds)
+        {
+            return None;
+        }
+        // The last command waits behind the others. Only `routing` records an urgent one.
+        let ahead = Ahead { commands: commands.len(), bytes: size };
+        let has_urgent =
+            |is_urgent: fn(&[u8]) -> bool| commands.iter().any(|it| is_urgent(&it.command));
+        let is_late = |one: &LocalCommand| {
+            !self.overload.has_time(member, ahead, one.deadline.since(local.now), local.now)
+        };
+        if (self.overload.has_slow_queue() && commands.iter().any(is_late))
+            || local.settings.is_urgent.is_some_and(has_urgent)
         {
             return None;
         }

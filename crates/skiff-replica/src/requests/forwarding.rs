@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, mem};
 
+use bytes::Bytes;
 use skiff_core::{Instant, Token};
 use skiff_transport::{Ask, Body, Envelope, MemberChange, Request};
 
@@ -72,7 +73,8 @@ impl Requests {
         {
             return Err(Refused::Busy { bytes });
         }
-        self.advance(token, Stage::Forwarded { link, command: command.clone() });
+        let left = self.time_left(token, local.now);
+        self.advance(token, Stage::Forwarded { link, command: command.clone(), left });
         let mut hops = self.hops(token) + 1;
         if self.is_ordered(token) {
             let is_bulk = Envelope::is_bulk_content(command.size());
@@ -100,14 +102,26 @@ impl Requests {
         self.message(token, Ask::Change(change), self.hops(token) + 1, now)
     }
 
+    /// Returns the message that takes a call to the leader's application on `link`.
+    pub(crate) fn forward_call(
+        &mut self,
+        token: Token,
+        link: LinkId,
+        call: Bytes,
+        now: Instant,
+    ) -> Body {
+        self.advance(token, Stage::CallForwarded { link });
+        self.message(token, Ask::LeaderCall(call), self.hops(token) + 1, now)
+    }
+
     fn message(&self, token: Token, ask: Ask, hops: u32, now: Instant) -> Body {
-        let timeout_ms = self.deadline_of(token).unwrap_or(now).since(now).div_ceil(MILLISECOND);
+        let timeout_ms = self.time_left(token, now).div_ceil(MILLISECOND);
         Body::Request(Box::new(Request { id: token.0, timeout_ms, hops, ask }))
     }
 
-    /// The commands that await an answer on this connection.
+    /// The commands and calls that await an answer on this connection.
     pub(crate) fn forwarded_on(&self, on: LinkId) -> Vec<Token> {
-        self.find(|stage| matches!(stage, Stage::Forwarded { link, .. } if *link == on))
+        self.find(|stage| matches!(stage, Stage::Forwarded { link, .. } | Stage::CallForwarded { link } if *link == on))
     }
 
     /// Defers a request until there is a leader or its deadline passes.

@@ -25,12 +25,14 @@ impl Requests {
             Stage::Committed(position) => (Outcome::AppliedResponseLost, at(position)),
             Stage::Forwarded { .. }
             | Stage::ChangeForwarded { .. }
+            | Stage::CallForwarded { .. }
             | Stage::Changing(_)
             | Stage::Transferring => (Outcome::Unknown, None),
             Stage::New
             | Stage::Deferred(_)
             | Stage::Inviting(_)
             | Stage::Reading(_)
+            | Stage::Confirming(_)
             | Stage::BackupBarrier
             | Stage::RemovalCheck(_)
             | Stage::AbsenceCheck(_)

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The bytes that each request counts for beyond its payload.
-pub(super) const OVERHEAD: usize = 64;
+pub(crate) const REQUEST_OVERHEAD: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
@@ -37,6 +37,8 @@ pub(crate) enum Operation {
     Status,
     /// Report the log time.
     Time,
+    /// Pass a request to the application on the leader.
+    LeaderCall(Bytes),
 }
 
 impl Operation {
@@ -55,6 +57,7 @@ impl Operation {
             LocalRequest::Snapshot => Self::Snapshot,
             LocalRequest::Compare => Self::Command(Proposal::Digest),
             LocalRequest::Time => Self::Time,
+            LocalRequest::LeaderCall(call) => Self::LeaderCall(call),
             LocalRequest::Backup { position, offset, bytes_max } => {
                 Self::Backup(BackupRead { position, offset, bytes_max })
             }
@@ -83,6 +86,7 @@ impl Operation {
             Ask::Snapshot => Self::Snapshot,
             Ask::Compare => Self::Command(Proposal::Digest),
             Ask::Time => Self::Time,
+            Ask::LeaderCall(call) => Self::LeaderCall(call),
             Ask::Backup { position, offset, bytes_max } => {
                 Self::Backup(BackupRead { position, offset, bytes_max })
             }
@@ -96,6 +100,7 @@ impl Operation {
         match self {
             Self::Command(proposal) => proposal.size(),
             Self::Query { query, .. } => query.len(),
+            Self::LeaderCall(call) => call.len(),
             Self::Transfer(Some(to)) => to.len(),
             Self::Backup(read) if read.position.is_some() => read.limit(),
             _ => 0,
@@ -148,12 +153,20 @@ pub(crate) enum Stage {
     Forwarded {
         link: LinkId,
         command: Proposal,
+        /// The nanoseconds that it had left then.
+        left: u64,
     },
     /// A membership change that was sent to the leader.
     ChangeForwarded {
         link: LinkId,
         change: MemberChange,
     },
+    /// A call to the leader's application that was sent there.
+    CallForwarded {
+        link: LinkId,
+    },
+    /// Such a call on the leader, until a quorum has confirmed the leadership.
+    Confirming(Bytes),
     /// A membership change that waits for a node to answer at its address.
     Inviting(MemberChange),
     /// A membership change in the core.
@@ -193,6 +206,7 @@ impl Stage {
         matches!(
             self,
             Self::Reading(_)
+                | Self::Confirming(_)
                 | Self::BackupBarrier
                 | Self::RemovalCheck(_)
                 | Self::AbsenceCheck(_)
@@ -205,9 +219,9 @@ impl Stage {
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Deferred(Operation::Command(command)) | Self::Forwarded { command, .. } => {
-                OVERHEAD + command.size()
+                REQUEST_OVERHEAD + command.size()
             }
-            Self::Deferred(Operation::Query { query, .. }) => OVERHEAD + query.len(),
+            Self::Deferred(Operation::Query { query, .. }) => REQUEST_OVERHEAD + query.len(),
             _ => 0,
         }
     }

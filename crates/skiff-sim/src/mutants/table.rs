@@ -1046,4 +1046,31 @@ mutants! {
     /// A replay after a restart skips the secret entry.
     SecretNotReplayed("secret-not-replayed", Clusters, "secret", "",
         "A durable state machine draws other random numbers than its peers."),
+    /// A leader limits its backlog only in bytes.
+    AdmitsByBytes("admits-by-bytes", Clusters, "overload", "",
+        "Under overload, every command outlasts its deadline."),
+    /// A leader that refuses commands keeps a backlog as long as their deadlines.
+    BacklogStaysLong("backlog-stays-long", Clusters, "overload", "",
+        "Under overload, reads and many commands time out."),
+    /// One impatient caller makes a leader refuse the patient ones.
+    ShedsPatientCallers("sheds-patient-callers", Clusters, "overload", "",
+        "A burst fails although it fits its deadlines."),
+    /// Shedding goes on while the queues are empty.
+    SheddingOutlastsLoad("shedding-outlasts-load", Clusters, "overload", "",
+        "After one overload, bursts within their deadlines keep failing."),
+    /// A follower learns nothing from a refusal that has missed its deadline.
+    LateRefusalIgnored("late-refusal-ignored", Clusters, "overload", "",
+        "A follower's full link stays full, and all its commands time out."),
+    /// A leader ignores that its entries are lost.
+    CutOffLeaderStays("cut-off-leader-stays", Clusters, "lost_entries", "",
+        "A link that drops large packets stops all writes."),
+    /// One broken connection counts as a link that drops entries.
+    OneLossDeposes("one-loss-deposes", Clusters, "lost_entries", "",
+        "A leader behind a slow link steps down."),
+    /// A leader whose entries were lost keeps its priority.
+    CutOffLeaderReturns("cut-off-leader-returns", Clusters, "lost_entries", "",
+        "The leadership returns to the broken link."),
+    /// A slow leader transfers leadership only for a gain of a heartbeat interval.
+    ModerateDiskStays("moderate-disk-stays", Clusters, "slow_cluster", "",
+        "A disk that is fifty times slower keeps slowing every command."),
 }

@@ -24,8 +24,10 @@ mod health;
 mod lab;
 mod lab_cluster;
 mod lab_links;
+mod lost_entries;
 mod one_cluster;
 mod operators;
+mod overload;
 mod paused_node;
 mod progress;
 mod removed_leader;
@@ -174,6 +176,8 @@ impl Liveness {
             slow_cluster::check(cluster)?;
             slow_leader::check(cluster)?;
             paused_node::check(cluster)?;
+            overload::check(cluster)?;
+            lost_entries::check(cluster)?;
         }
         Ok(())
     }

@@ -90,6 +90,10 @@ pub enum Ask {
     /// response is empty. Internal; not a stable API.
     #[doc(hidden)]
     DiscardReplica { group: u64 },
+    /// A member's request to the application on the leader, which answers without the log. Internal;
+    /// not a stable API.
+    #[doc(hidden)]
+    LeaderCall(Bytes),
 }
 
 impl Ask {

@@ -453,6 +453,7 @@ fn request(part: Bytes) -> Result<Request, WireError> {
     let it = pb::Request::decode(part.clone())?;
     let ask = match it.ask {
         Some(pb::request::Ask::Command(command)) => Ask::Command(detached(command)),
+        Some(pb::request::Ask::LeaderCall(call)) => Ask::LeaderCall(detached(call)),
         Some(pb::request::Ask::Hold(change)) => Ask::Hold(detached(change)),
         Some(pb::request::Ask::IndexedCommand(command)) => Ask::IndexedCommand(detached(command)),
         Some(pb::request::Ask::Demote(name)) => Ask::Change(MemberChange::Demote { name }),

@@ -316,6 +316,7 @@ fn operation(ask: &Ask) -> pb::request::Ask {
             pb::request::Ask::Fate(pb::Fate { instance, position })
         }
         Ask::Change(it) => change(it),
+        Ask::LeaderCall(call) => pb::request::Ask::LeaderCall(call.clone()),
         // Changes a hold, which keeps log entries for a consumer of the feed. The bytes are already
         // those of its log entry.
         Ask::Hold(change) => pb::request::Ask::Hold(change.clone()),

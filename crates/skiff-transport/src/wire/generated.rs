@@ -359,7 +359,7 @@ pub struct Request {
     pub forward: bool,
     #[prost(
         oneof = "request::Ask",
-        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37, 38, 39, 40"
+        tags = "15, 16, 17, 18, 20, 22, 23, 24, 27, 28, 31, 32, 33, 36, 37, 38, 39, 40, 41"
     )]
     pub ask: ::core::option::Option<request::Ask>,
 }
@@ -409,6 +409,9 @@ pub mod request {
         /// The group of which a host is to delete an empty replica.
         #[prost(uint64, tag = "40")]
         DiscardReplica(u64),
+        /// A member's request to the application on the leader, which answers without the log.
+        #[prost(bytes, tag = "41")]
+        LeaderCall(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -160,6 +160,8 @@ impl Node {
                 assert!(is_remote(token), "status request with a local token");
                 self.machine.push_back(Job::Describe { token });
             }
+            // Any job that the driver answers will do.
+            Job::LeaderCall { token, .. } => self.machine.push_back(Job::Describe { token }),
             Job::ReadReady { token, .. } | Job::Respond { token, .. } => {
                 self.answer(token);
             }

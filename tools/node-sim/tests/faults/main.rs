@@ -13,7 +13,9 @@ mod fields;
 mod full_holds;
 mod holds;
 mod imports;
+mod leases;
 mod lifecycle;
+mod neighbours;
 mod shortages;
 
 use std::{sync::mpsc, thread, time::Duration};
@@ -62,4 +64,18 @@ where
 /// A cluster of one node.
 fn single() -> Builder {
     Node::builder().id("a").listen("127.0.0.1:7000").data_dir(DATA_DIR).bootstrap()
+}
+
+/// Three further machines, and the addresses of their nodes.
+fn three_machines() -> ([Machine; 3], [String; 3]) {
+    let machines = ["x", "y", "z"].map(Machine::new);
+    (machines, machines.map(|machine| format!("{}:7000", machine.ip())))
+}
+
+/// Runs a program in the background, until its machine loses power.
+fn run_on(machine: Machine, main: impl Future<Output = ()> + Send + 'static) {
+    machine.spawn("server", move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(main);
+    });
 }

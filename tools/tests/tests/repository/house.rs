@@ -108,6 +108,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["bootstrap", "repair", "membership"],
     &["notice"],
     &["snapshot", "stored"],
+    &["overload"],
     &["apply", "sleep", "pause"],
     &["context"],
     &["requests"],

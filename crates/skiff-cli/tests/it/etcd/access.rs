@@ -24,7 +24,7 @@ impl Site {
 
     /// Writes the backup `own`, in which authentication is enabled and `holder` has the role root.
     fn back_up_users(&self) {
-        let (server, url) = self.serve_etcd("--data-dir source --bootstrap");
+        let (server, url) = self.serve_etcd("--data-dir source --bootstrap --no-timers");
         for name in ["root", "holder"] {
             let user =
                 format!(r#"{{"name":"{name}","password":"p","user":"{name}","role":"root"}}"#);
@@ -60,7 +60,8 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
     site.ok("snapshot export own db");
     let advice = site.restore("db", "imported");
     for (flag, is_user) in [("", false), (" --client-cert-auth", true), ("", false)] {
-        let (_server, url) = site.serve_etcd(&format!("--data-dir imported {FILES}{flag}"));
+        let options = format!("--data-dir imported --no-timers {FILES}{flag}");
+        let (_server, url) = site.serve_etcd(&options);
         assert_eq!(site.holder_is_a_user(&url), is_user, "{flag}");
     }
     assert!(advice.contains("--client-cert-auth"), "{advice}");
@@ -84,7 +85,7 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
     assert_eq!(site.code(&first_url, Some("holder"), "cluster/member/add", &added), Some(0));
     assert!(!site.holder_is_a_user(&url));
 
-    // Older releases can read both backups.
+    // The rule raises no version. Without timers, neither has a keeper of the leases.
     for file in ["own", "later"] {
         let report = site.run(&format!("snapshot inspect {file} --json")).stdout;
         let report: serde_json::Value = serde_json::from_slice(&report).unwrap();

@@ -15,6 +15,8 @@ use crate::{
 
 /// An entry is outrun if it takes this many times as long to become durable as to be committed.
 const FACTOR: u64 = 3;
+/// A smaller gain, in nanoseconds, is not worth a change of leader.
+const GAIN_MIN: u64 = 25_000_000;
 /// The disk is slow once this many entries in a row were outrun, over at least this many nanoseconds.
 /// A single stall, however long, is one entry.
 const SLOW_ENTRIES: u32 = 5;
@@ -66,10 +68,8 @@ impl DiskSpeed {
     fn record(&mut self, sample: Sample, local: &Local) {
         let Sample { appended_at, committed_at, .. } = sample;
         let now = local.now;
-        // A gain below a heartbeat interval is not worth a change of leader.
         let is_outrun = committed_at.is_some_and(|at| {
-            now.since(appended_at) / FACTOR >= at.since(appended_at)
-                && now.since(at) >= local.config.heartbeat_interval
+            now.since(appended_at) / FACTOR >= at.since(appended_at) && now.since(at) >= GAIN_MIN
         });
         let new = Streak { entries: 0, began_at: appended_at, ended_at: now };
         let Streak { entries, began_at, .. } = self.streak.unwrap_or(new);

@@ -198,7 +198,7 @@ impl Leader {
             if is_done && request.is_repeat {
                 // The replies that committed the change may be older than this request, and a newer
                 // leader may have undone the change in between.
-                self.read(local, Reader::Change(request.token));
+                self.read(local, Reader::Leadership(request.token));
             } else if is_done {
                 local.respond(request.token, Ok(()));
             } else if let Some(reason) = request.change.superseded(membership) {
@@ -222,7 +222,7 @@ impl Leader {
         if next == *members && change.is_done(members) {
             // A newer leader may have undone the change, so a quorum must confirm this one first.
             if has_caller {
-                self.read(local, Reader::Change(token));
+                self.read(local, Reader::Leadership(token));
             }
             return None;
         }

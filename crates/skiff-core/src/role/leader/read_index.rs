@@ -27,15 +27,15 @@ pub(crate) enum Reader {
         from: NodeId,
         batch: u64,
     },
-    /// A membership change that is already in effect.
-    Change(Token),
+    /// Needs only the confirmation, as a membership change that is already in effect does.
+    Leadership(Token),
 }
 
 impl Reader {
     /// The token of a request that was made on this node.
     pub(super) const fn token(self) -> Option<Token> {
         match self {
-            Self::Local(token) | Self::Change(token) => Some(token),
+            Self::Local(token) | Self::Leadership(token) => Some(token),
             Self::Follower { .. } => None,
         }
     }
@@ -97,7 +97,7 @@ impl Leader {
         for Read { reader, index, .. } in self.reads.drain(..confirmed) {
             match reader {
                 Reader::Local(token) => local.apply.read_at(index, token),
-                Reader::Change(token) => local.respond(token, Ok(())),
+                Reader::Leadership(token) => local.respond(token, Ok(())),
                 Reader::Follower { from, batch } => {
                     let reply = Message::ReadIndexReply { batch, index: Some(index) };
                     local.send(from, reply);

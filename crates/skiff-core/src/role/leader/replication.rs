@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::Leader;
+use super::{Leader, losses::Loss};
 use crate::{
     entry::Entry,
     error::LoadError,
@@ -52,6 +52,7 @@ impl Leader {
             AppendOutcome::Matched(_) if progress.reverted && reply.seq <= progress.matched_seq => {
             }
             AppendOutcome::Matched(matched) => {
+                progress.record_received(reply.last);
                 let grew = progress.match_to(matched);
                 progress.handle_match(local, reply);
                 if grew {
@@ -264,6 +265,9 @@ impl Progress {
         } else if self.inflights.queue.front().is_none_or(|oldest| reply.seq < oldest.seq) {
             // A later probe has superseded the rejected Append or loss check.
             return;
+        }
+        if reply.seq == self.loss_check.seq {
+            self.record_loss(Loss::Gap, local.now);
         }
         let base = local.log.base.index;
         // The peer may have received more entries since the rejection.

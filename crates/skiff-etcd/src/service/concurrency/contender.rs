@@ -95,7 +95,7 @@ pub(super) async fn run(
     let result = result.map(|revision| Won { held: contender.own.clone(), revision });
     let result = result.map_err(|error| match error {
         // These errors tell the client that the call had no effect, but the key was put.
-        Error::NoLeader | Error::Stopped => Error::Timeout,
+        Error::NoLeader | Error::Stopped | Error::TooManyRequests => Error::Timeout,
         error => error,
     });
     // A contender that has won also withdraws if its client can no longer receive the result. If it

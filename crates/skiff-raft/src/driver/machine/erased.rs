@@ -59,6 +59,8 @@ pub(crate) struct MachineType {
     pub(crate) version: u32,
     /// See `Settings::version_flags`.
     pub(crate) version_flags: u32,
+    /// See `Settings::is_urgent`.
+    pub(crate) is_urgent: Option<fn(&[u8]) -> bool>,
     /// [`Settings::new`] for this type.
     pub(crate) settings: fn(Config, u64, u128, Secret) -> Settings,
 }
@@ -73,6 +75,7 @@ impl MachineType {
             encode_checks: M::Command::ENCODE_CHECKS,
             version: M::VERSION,
             version_flags: 0,
+            is_urgent: None,
             settings: Settings::new::<M>,
         }
     }

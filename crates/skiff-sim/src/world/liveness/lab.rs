@@ -87,8 +87,33 @@ pub(super) struct LabNode {
     pub(super) addresses: Vec<String>,
     /// Whether entries and snapshots are lost on their way to the node. Heartbeats still arrive.
     pub(super) drops_bulk: bool,
+    /// Which of the node's own messages are lost.
+    pub(super) black_hole: Option<BlackHole>,
     /// The process gets no input before the lab's time has reached this.
     pub(super) paused_until: u64,
+}
+
+/// What a link that drops large packets does to a transport.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum BlackHole {
+    /// Each message with large entries is lost, and later ones arrive.
+    Messages,
+    /// As with TCP, nothing in the lane for bulk data arrives any more.
+    Lane,
+}
+
+impl BlackHole {
+    const PACKET_BYTES: usize = 1_400;
+
+    fn swallows(self, body: &Body, is_bulk: bool) -> bool {
+        match (self, body) {
+            (Self::Lane, _) => is_bulk,
+            (Self::Messages, Body::Raft { message: Message::Append(append), .. }) => {
+                append.entries.iter().map(|entry| entry.size()).sum::<usize>() > Self::PACKET_BYTES
+            }
+            (Self::Messages, _) => false,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -152,6 +177,7 @@ impl<'w> Lab<'w> {
             process,
             addresses: vec![address.to_owned()],
             drops_bulk: false,
+            black_hole: None,
             paused_until: 0,
         });
         Ok(())
@@ -184,7 +210,8 @@ impl<'w> Lab<'w> {
                 self.step(node, result)?;
             }
             let process = &self.nodes[node].process;
-            if process.replica().deadline().is_some_and(|at| at <= process.now) {
+            let has_applied = process.apply_time > 0 && process.has_applied();
+            if has_applied || process.replica().deadline().is_some_and(|at| at <= process.now) {
                 self.step(node, Input::Timeout)?;
             }
         }
@@ -221,7 +248,10 @@ impl<'w> Lab<'w> {
             Job::Send { link, envelope, follows_entries } => {
                 let Some(other) = self.opposite(End { node, link }) else { return };
                 let is_bulk = follows_entries || envelope.is_bulk();
-                if is_bulk && self.nodes[other.node].drops_bulk {
+                let black_hole = self.nodes[node].black_hole;
+                let is_swallowed =
+                    black_hole.is_some_and(|it| it.swallows(&envelope.body, is_bulk));
+                if is_swallowed || (is_bulk && self.nodes[other.node].drops_bulk) {
                     return;
                 }
                 self.traffic.count(&envelope.body);
@@ -271,6 +301,15 @@ impl<'w> Lab<'w> {
             }
         }
         Ok(())
+    }
+
+    /// Closes the connections between two nodes, whose transports dial again at once.
+    pub(super) fn break_connections(&mut self, node: usize, peer: usize) -> Fallible {
+        let is_shared =
+            |ends: &mut [End; 2]| ends.iter().all(|end| [node, peer].contains(&end.node));
+        self.half_closed = self.connections.extract_if(.., is_shared).collect();
+        self.signal_closed(|end| end.node == peer)?;
+        self.reconnect(node)
     }
 
     fn signal_closed(&mut self, is_selected: impl Fn(&End) -> bool) -> Fallible {

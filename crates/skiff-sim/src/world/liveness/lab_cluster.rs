@@ -155,8 +155,12 @@ impl<'w> LabCluster<'w> {
 
     /// Sends a request of the client, without waiting for the answer.
     pub(super) fn send(&mut self, node: usize, ask: Ask) -> Fallible {
+        self.send_within(node, ask, TIMEOUT)
+    }
+
+    pub(super) fn send_within(&mut self, node: usize, ask: Ask, timeout: u64) -> Fallible {
         self.last_request += 1;
-        let request = Request { id: self.last_request, timeout_ms: TIMEOUT / MS, hops: 0, ask };
+        let request = Request { id: self.last_request, timeout_ms: timeout / MS, hops: 0, ask };
         self.deliver(node, Body::Request(Box::new(request)))
     }
 

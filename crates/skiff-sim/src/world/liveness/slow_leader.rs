@@ -17,8 +17,9 @@ use crate::{
 
 /// One seed in this many runs the check.
 const SEED_INTERVAL: u64 = 64;
-/// Writes of this length leave a node fit for a transfer by priority.
-const SLOW_SYNC: u64 = 80 * MS;
+/// Writes of this length leave a node fit for a transfer by priority, and are shorter than a heartbeat
+/// interval.
+const SLOW_SYNC: u64 = 40 * MS;
 /// Long enough for the leader to step down.
 const STALL: u64 = 2 * SECOND;
 const TRANSFERS_WITHIN: u64 = 6 * SECOND;

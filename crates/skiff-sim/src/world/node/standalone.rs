@@ -1,6 +1,6 @@
 //! A process outside the cluster and its checkers, whose jobs complete at once by default.
 
-use std::error::Error;
+use std::{collections::VecDeque, error::Error};
 
 use skiff_replica::{
     Apply, FeedResult, FeedTask, Index, Input, Instant, Job, LocalRequest, Notice, Replica, Token,
@@ -23,10 +23,20 @@ pub(crate) struct Standalone {
     pub(crate) now: Instant,
     /// While this is set, the state machine applies no batch.
     pub(crate) is_machine_paused: bool,
-    unapplied: Vec<Apply>,
+    /// The time that the state machine takes for each entry.
+    pub(crate) apply_time: u64,
+    unapplied: VecDeque<PendingApply>,
     /// The time that each write to the log takes.
     pub(crate) sync_time: u64,
+    /// The further time for each byte of a write's entries.
+    pub(crate) byte_time: u64,
     write: Option<PendingWrite>,
+}
+
+/// A batch that the state machine has yet to finish.
+struct PendingApply {
+    done_at: Instant,
+    apply: Apply,
 }
 
 /// A write whose result the replica has yet to receive.
@@ -44,8 +54,10 @@ impl Standalone {
             process,
             now: launcher.now,
             is_machine_paused: false,
-            unapplied: Vec::new(),
+            apply_time: 0,
+            unapplied: VecDeque::new(),
             sync_time: 0,
+            byte_time: 0,
             write: None,
         })
     }
@@ -72,20 +84,32 @@ impl Standalone {
         self.write.take_if(|write| write.done_at <= self.now).map(|write| write.result)
     }
 
+    /// Whether the state machine has finished a batch, which the next [`run`](Self::run) reports.
+    pub(crate) fn has_applied(&self) -> bool {
+        let is_done = |batch: &PendingApply| batch.done_at <= self.now;
+        !self.is_machine_paused && self.unapplied.front().is_some_and(is_done)
+    }
+
+    fn write_time(&self, job: &Job) -> u64 {
+        let Job::Write(write) = job else { return 0 };
+        let bytes: usize = write.entries.iter().map(|entry| entry.size()).sum();
+        self.sync_time + self.byte_time * bytes as u64
+    }
+
     /// Steps the replica, and runs its storage and state machine jobs. Returns all of its jobs.
     pub(crate) fn run(&mut self, inputs: impl IntoIterator<Item = Input>) -> Fallible<Vec<Job>> {
         inputs.into_iter().for_each(|input| self.process.replica.step(self.now, input));
-        if !self.is_machine_paused {
-            for apply in std::mem::take(&mut self.unapplied) {
-                let index = self.apply(&apply)?;
-                self.process.replica.step(self.now, Input::Applied { index });
-            }
+        while self.has_applied()
+            && let Some(PendingApply { apply, .. }) = self.unapplied.pop_front()
+        {
+            let index = self.apply(&apply)?;
+            self.process.replica.step(self.now, Input::Applied { index });
         }
         let mut jobs = Vec::new();
         while let Some(job) = self.process.replica.next_job() {
             match self.execute(job.clone())? {
-                Some(result) if self.sync_time > 0 && matches!(job, Job::Write(_)) => {
-                    let done_at = self.now.after(self.sync_time);
+                Some(result) if self.write_time(&job) > 0 => {
+                    let done_at = self.now.after(self.write_time(&job));
                     self.write = Some(PendingWrite { done_at, result });
                 }
                 Some(result) => self.process.replica.step(self.now, result),
@@ -101,13 +125,16 @@ impl Standalone {
         let process = &mut self.process;
         let applier = process.machine.applier_mut();
         Ok(Some(match job {
-            Job::Apply(apply) if self.is_machine_paused => {
-                self.unapplied.push(apply);
+            Job::Apply(apply) if self.is_machine_paused || self.apply_time > 0 => {
+                let begins_at = self.unapplied.back().map_or(self.now, |last| last.done_at);
+                let done_at = begins_at.after(self.apply_time * apply.entries.len() as u64);
+                self.unapplied.push_back(PendingApply { done_at, apply });
                 return Ok(None);
             }
             Job::Apply(apply) => Input::Applied { index: self.apply(&apply)? },
             // The simulated state machines have no queries, so only the time of the answer matters.
             Job::Query { token, query, .. } => Input::Responded { token, result: Ok(query) },
+            Job::LeaderCall { token, call, .. } => Input::Responded { token, result: Ok(call) },
             Job::Capture => Input::Captured { result: Ok(applier.capture()?) },
             Job::Restore { content, mark } => {
                 applier.restore(&content, *mark)?;

@@ -301,6 +301,7 @@ fn any_request() -> BoxedStrategy<Request> {
         any::<u64>().prop_map(|group| Ask::DiscardReplica { group }),
         "[a-z]{0,9}".prop_map(|name| Ask::Change(MemberChange::Demote { name })),
         any::<Vec<u8>>().prop_map(|command| Ask::IndexedCommand(command.into())),
+        any::<Vec<u8>>().prop_map(|call| Ask::LeaderCall(call.into())),
         any::<Vec<u8>>().prop_map(|change| Ask::Hold(change.into())),
         option::of("[a-z]{1,9}").prop_map(|to| Ask::Transfer { to }),
         (any::<u128>(), position())

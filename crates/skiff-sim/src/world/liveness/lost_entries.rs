@@ -1,0 +1,105 @@
+//! Checks that a leader steps down if its link drops large packets, and only then.
+//!
+//! The check runs at the end of a run, on a cluster of its own. The leader's heartbeats arrive
+//! throughout. Its node has the highest priority, which must not bring the leadership back at once.
+
+use skiff_replica::{Notice, transport::Ask};
+
+use super::{
+    lab::BlackHole,
+    lab_cluster::{self, LabCluster, TICK},
+    lab_links::SlowLinks,
+};
+use crate::{
+    failure::must,
+    plan::{MS, SECOND, SimPlan},
+    registers::Registers,
+    workload::Workload,
+    world::{cluster::Cluster, context::Step, node::Fallible},
+};
+
+/// One seed in this many runs the check.
+const SEED_INTERVAL: u64 = 32;
+const LARGE_BYTES: usize = 5_000;
+/// The TCP transport closes a connection with a silent lane after this time.
+const SILENCE: u64 = 2_500 * MS;
+const SUCCESSOR_WITHIN: u64 = 2 * SILENCE + SECOND;
+const STAYS_FOR: u64 = 10 * SECOND;
+
+pub(super) fn check(cluster: &Cluster<'_>) -> Step {
+    let cx = &cluster.cx;
+    if cx.plan.seed % SEED_INTERVAL != 11 || cluster.is_crash_point_run() {
+        return Ok(());
+    }
+    cx.check("lost_entries", check_seed(cx.plan.seed))
+}
+
+fn check_seed(seed: u64) -> Fallible {
+    let plan = SimPlan::new(seed, 3, 0);
+    lab_cluster::run(&plan, check_slow_link)?;
+    lab_cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Messages))?;
+    lab_cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Lane))
+}
+
+fn large_command() -> Ask {
+    let mut command = Registers.command(1).to_vec();
+    command.resize(LARGE_BYTES, 0);
+    Ask::Command(command.into())
+}
+
+/// One command takes ten seconds to reach the first follower, and the connections break once.
+fn check_slow_link(cluster: &mut LabCluster<'_>) -> Fallible {
+    let leader = cluster.leader;
+    let term = cluster.raft(leader)?.term();
+    cluster.lab.nodes[leader].black_hole = Some(BlackHole::Lane);
+    cluster.send(leader, large_command())?;
+    cluster.lab.nodes[leader].black_hole = None;
+    cluster.lab.links = Some(SlowLinks::new(vec![0; 3], LARGE_BYTES as u64 / 10));
+    break_connections(cluster, leader)?;
+    let answer = cluster.answer()?;
+    let has_stayed = answer.is_ok() && cluster.raft(leader)?.term() == term;
+    Ok(must(has_stayed, || format!("the leader behind a slow link has not stayed: {answer:?}"))?)
+}
+
+fn check_black_hole(cluster: &mut LabCluster<'_>, hole: BlackHole) -> Fallible {
+    let former = cluster.leader;
+    let term = cluster.raft(former)?.term();
+    // Both ends of a new connection must be up before its first message arrives.
+    cluster.lab.has_latency = true;
+    cluster.lab.nodes[former].process.notify(Notice::Priority(1));
+    cluster.lab.nodes[former].black_hole = Some(hole);
+    cluster.send(former, large_command())?;
+    for tick in 1..=SUCCESSOR_WITHIN / TICK {
+        cluster.lab.advance(TICK)?;
+        if matches!(hole, BlackHole::Lane) && (tick * TICK).is_multiple_of(SILENCE) {
+            break_connections(cluster, former)?;
+        }
+    }
+    let successor = cluster.common_leader().filter(|leader| *leader != former);
+    let successor = successor.ok_or_else(|| format!("the leader has stayed in {hole:?}"))?;
+    cluster.request(successor, &large_command())?;
+    let new_term = cluster.raft(successor)?.term();
+    cluster.run_for(STAYS_FOR)?;
+    Ok(must(cluster.raft(successor)?.term() == new_term, || {
+        format!("the leadership has moved again after terms {term} and {new_term}, in {hole:?}")
+    })?)
+}
+
+/// Followers that lost their connections at one moment would elect a leader for that reason alone.
+fn break_connections(cluster: &mut LabCluster<'_>, node: usize) -> Fallible {
+    for peer in (0..3).filter(|peer| *peer != node) {
+        cluster.lab.break_connections(node, peer)?;
+        cluster.run_for(200 * MS)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_leader_steps_down_only_if_its_entries_are_lost() {
+        for seed in 0..20 {
+            super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
+}
