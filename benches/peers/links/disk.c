@@ -14,6 +14,7 @@
 #include <poll.h>
 #include <signal.h>
 #include <stddef.h>
+#include <stdio.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -35,6 +36,8 @@ struct control {
     // No sync returns before this time.
     double stalled_until;
     long syncs;
+    // A sync also takes this long for each byte that the program has written since the last one.
+    double byte_seconds;
 };
 
 struct sync {
@@ -81,6 +84,21 @@ static double complete(int listener) {
     return next_due;
 }
 
+// Returns when the disk will have stored all that the program has written so far.
+static double stored_at(void) {
+    static double idle_at;
+    static long counted;
+    char path[32];
+    snprintf(path, sizeof path, "/proc/%d/io", getppid());
+    FILE *counters = fopen(path, "r");
+    long written;
+    if (!counters || fscanf(counters, "rchar: %*d wchar: %ld", &written) != 1) err(1, "%s", path);
+    fclose(counters);
+    idle_at = fmax(idle_at, now()) + (written - counted) * control->byte_seconds;
+    counted = written;
+    return idle_at;
+}
+
 static _Noreturn void serve(int listener) {
     for (;;) {
         struct pollfd calls = {.fd = listener, .events = POLLIN};
@@ -91,7 +109,7 @@ static _Noreturn void serve(int listener) {
         if (ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &call) < 0) continue;
         if (waiting_count == MAX_WAITING) errx(1, "over %d syncs are waiting", MAX_WAITING);
         waiting[waiting_count].id = call.id;
-        waiting[waiting_count].due_at = now() + control->sync_seconds;
+        waiting[waiting_count].due_at = stored_at() + control->sync_seconds;
         waiting_count++;
         control->syncs++;
     }

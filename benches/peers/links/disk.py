@@ -16,6 +16,7 @@ class Control(ctypes.Structure):
         ("sync_seconds", ctypes.c_double),
         ("stalled_until", ctypes.c_double),
         ("syncs", ctypes.c_long),
+        ("byte_seconds", ctypes.c_double),
     )
 
 
@@ -33,6 +34,9 @@ class Disk:
 
     def set_sync_time(self, milliseconds: float) -> None:
         self._control.sync_seconds = milliseconds / 1000
+
+    def limit_rate(self, bytes_per_second: float) -> None:
+        self._control.byte_seconds = 1 / bytes_per_second
 
     def stall(self, seconds: float) -> None:
         """Lets no sync return for this long, starting now."""

@@ -58,12 +58,25 @@ class Client:
     def __init__(self, ip: str, tls: ssl.SSLContext | None) -> None:
         self._channel = Channel(ip, PORT, codec=Codec(), ssl=tls)
 
-    async def put(self, key: bytes, value: bytes = b"", lease: int = 0) -> None:
-        await self._call("KV/Put", {1: key, 2: value, 3: lease})
+    async def put(
+        self, key: bytes, value: bytes = b"", lease: int = 0, deadline: float = DEADLINE_SECONDS
+    ) -> None:
+        await self._call("KV/Put", {1: key, 2: value, 3: lease}, deadline)
 
-    async def get(self, key: bytes) -> None:
+    async def put_after_scans(self, key: bytes, prefix: bytes, scans: int, deadline: float) -> None:
+        """Puts a key in a transaction that first compares all keys with this prefix, repeatedly."""
+        is_greater = 1
+        range_end = 64
+        has_versions = encode({1: is_greater, 3: prefix, 4: 0, range_end: prefix + b"\xff"})
+        put = encode({2: encode({1: key})})
+        await self._call("KV/Txn", {1: [has_versions] * scans, 2: put}, deadline)
+
+    async def get(self, key: bytes, deadline: float = DEADLINE_SECONDS) -> None:
         """Makes a linearizable read."""
-        await self._call("KV/Range", {1: key})
+        await self._call("KV/Range", {1: key}, deadline)
+
+    async def delete(self, key: bytes, deadline: float) -> None:
+        await self._call("KV/DeleteRange", {1: key}, deadline)
 
     async def versions(self, prefix: bytes) -> dict[bytes, int]:
         """Returns how often each key with this prefix has been put."""
@@ -97,8 +110,10 @@ class Client:
             yield RenewalStream(stream)
             await stream.cancel()
 
-    async def _call(self, method: str, request: Fields) -> Message:
-        async with self._open(method, Cardinality.UNARY_UNARY, DEADLINE_SECONDS) as stream:
+    async def _call(
+        self, method: str, request: Fields, deadline: float = DEADLINE_SECONDS
+    ) -> Message:
+        async with self._open(method, Cardinality.UNARY_UNARY, deadline) as stream:
             await stream.send_message(request, end=True)
             response = await stream.recv_message()
         # Without a response, the end of the stream has raised the error.

@@ -31,6 +31,8 @@ struct control {
     // By sender and receiver. Includes headers and dropped packets.
     long sent_bytes[MAX_HOSTS][MAX_HOSTS];
     long is_cut_off[MAX_HOSTS];
+    // The largest packet that each host can send, or 0 for any.
+    long packet_limit[MAX_HOSTS];
 };
 
 struct packet {
@@ -88,6 +90,7 @@ static void receive(int sender) {
         if (packet.header.version != 4 || receiver < 0 || receiver >= host_count) continue;
         control->sent_bytes[sender][receiver] += size;
         if (control->is_cut_off[sender] || control->is_cut_off[receiver]) continue;
+        if (control->packet_limit[sender] > 0 && size > control->packet_limit[sender]) continue;
         enqueue(&uplinks[sender], receiver, &packet, size);
     }
 }

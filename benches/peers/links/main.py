@@ -1,4 +1,4 @@
-"""Compares Skiff with etcd on slow links and disks, and prints a Markdown table. Needs root."""
+"""Compares Skiff with etcd on slow links and disks, or under overload. Needs root."""
 
 import argparse
 import os
@@ -10,9 +10,10 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from figures import TABLE_HEADER, Figure, table_line
+import chart
+from figures import TABLE_HEADER, Results, table_line
 from lab import Programs, System
-from rows import CHECKED_ROWS, ROWS
+from rows import CHECKED_OVERLOAD_ROWS, CHECKED_ROWS, LINK_ROWS, OVERLOAD_ROWS, ROWS
 from trial import Trial, TrialError
 
 SOURCES = Path(__file__).resolve().parent
@@ -25,6 +26,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--only", nargs="+", choices=ROWS, metavar="ROW", help=", ".join(ROWS))
     parser.add_argument("--rounds", type=int, default=1, help="trials for each row and system")
     parser.add_argument("--check", action="store_true", help="run only Skiff, on the rows of CI")
+    parser.add_argument("--overload", action="store_true", help="run the suite of overload instead")
+    parser.add_argument("--chart", type=Path, help="write the rows `overload-link-*` to this SVG")
     parser.add_argument("--skiff", type=Path, default=RELEASE_BUILD / "skiff")
     parser.add_argument("--sharded-kv", type=Path, default=RELEASE_BUILD / "examples/sharded_kv")
     parser.add_argument("--group-host", type=Path, default=BENCHMARK_BUILD / "group-host")
@@ -48,13 +51,10 @@ def compile_program(name: str, directory: Path) -> Path:
 
 def run_row(
     row: str, systems: list[System], rounds: int, programs: Programs, root: Path
-) -> list[str]:
-    """Prints the row's lines of the table, and returns its failures."""
+) -> tuple[Results, list[str]]:
+    """Prints the row's lines of the table, and returns its figures and its failures."""
     failures: list[str] = []
-    # The figures of all rounds, by name.
-    results: dict[System, dict[str, list[Figure]]] = {
-        system: defaultdict(list) for system in System
-    }
+    results: Results = {system: defaultdict(list) for system in System}
     for number in range(1, rounds + 1):
         # The order alternates, so that it favours neither system.
         for system in systems if number % 2 else reversed(systems):
@@ -71,11 +71,11 @@ def run_row(
             )
             for figure in figures:
                 results[system][figure.name].append(figure)
-                if system is System.SKIFF and figure.exceeds_limit():
-                    failures.append(f"{name}: {figure.name}: {figure.value:g} > {figure.limit}")
+                if system is System.SKIFF and figure.is_out_of_bounds():
+                    failures.append(f"{name}: {figure.name}: {figure.value:g} is out of bounds")
     for name, figures in results[System.SKIFF].items():
         print(table_line(row, figures, results[System.ETCD][name]), flush=True)
-    return failures
+    return results, failures
 
 
 def main() -> None:
@@ -91,9 +91,15 @@ def main() -> None:
     )
     print(TABLE_HEADER, flush=True)
     failures: list[str] = []
-    for row in args.only or (CHECKED_ROWS if args.check else ROWS):
+    results: dict[str, Results] = {}
+    checked_rows = CHECKED_OVERLOAD_ROWS if args.overload else CHECKED_ROWS
+    all_rows = OVERLOAD_ROWS if args.overload else LINK_ROWS
+    for row in args.only or (checked_rows if args.check else all_rows):
         systems = [System.SKIFF] if args.check else list(ROWS[row].systems)
-        failures += run_row(row, systems, args.rounds, programs, root)
+        results[row], row_failures = run_row(row, systems, args.rounds, programs, root)
+        failures += row_failures
+    if args.chart:
+        args.chart.write_text(chart.draw(results))
     if failures:
         sys.exit("\n".join(["", *failures, f"the logs are in {root}"]))
     shutil.rmtree(root)

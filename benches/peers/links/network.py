@@ -33,6 +33,7 @@ class Control(ctypes.Structure):
         ("bytes_per_second", ctypes.c_double),
         ("sent_bytes", ctypes.c_long * MAX_HOSTS * MAX_HOSTS),
         ("is_cut_off", ctypes.c_long * MAX_HOSTS),
+        ("packet_limit", ctypes.c_long * MAX_HOSTS),
     )
 
 
@@ -82,6 +83,10 @@ class Network:
 
     def reconnect(self, host: Host) -> None:
         self._control.is_cut_off[host.index] = False
+
+    def limit_packets(self, sender: Host, size: int) -> None:
+        """Silently drops this host's larger packets, as a tunnel with a wrong MTU does."""
+        self._control.packet_limit[sender.index] = size
 
     def bytes_to(self, receiver: Host) -> int:
         """Returns what all hosts have sent to this one, with headers and dropped packets."""

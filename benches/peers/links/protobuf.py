@@ -3,8 +3,8 @@
 import io
 from collections import defaultdict
 
-# The values of a message, by field number.
-Fields = dict[int, int | bytes]
+# The values of a message, by field number. A list is a repeated field.
+Fields = dict[int, int | bytes | list[bytes]]
 
 VARINT = 0
 LENGTH_DELIMITED = 2
@@ -16,10 +16,11 @@ def encode(fields: Fields) -> bytes:
         if isinstance(value, int):
             encoded += _varint(number << 3 | VARINT)
             encoded += _varint(value)
-        else:
+            continue
+        for item in value if isinstance(value, list) else [value]:
             encoded += _varint(number << 3 | LENGTH_DELIMITED)
-            encoded += _varint(len(value))
-            encoded += value
+            encoded += _varint(len(item))
+            encoded += item
     return bytes(encoded)
 
 

@@ -1,4 +1,8 @@
-"""The rows of the suite. A number in a name is the round trip in ms, unless it has a unit."""
+"""The rows of the two suites.
+
+A number in a name is the round trip in ms, unless it has a unit. After `overload`, it is the offered
+load in percent of the capacity.
+"""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -7,7 +11,17 @@ from functools import partial
 from cluster import Cluster, Setup
 from figures import Figure
 from lab import Lab, System
-from scenarios import commands, disks, full_rate, group_rate, groups, interruptions, leases, links
+from scenarios import (
+    commands,
+    disks,
+    full_rate,
+    group_rate,
+    groups,
+    interruptions,
+    leases,
+    links,
+    overload,
+)
 
 Measure = Callable[[Lab], Awaitable[list[Figure]]]
 
@@ -47,12 +61,12 @@ CHECKED_ROWS = {
     "leader-pauses": compared(interruptions.leader_pauses),
     "network-outages": compared(interruptions.network_outages),
     "failover-150": compared(interruptions.failover, 150),
-    "slow-leader-disk": compared(disks.slow_leader),
+    "slow-leader-disk": compared(partial(disks.slow_leader, sync_ms=500)),
     "follower-pauses": compared(interruptions.follower_pauses),
     "leader-stalls": compared(disks.leader_stalls),
 }
 
-ROWS = CHECKED_ROWS | {
+LINK_ROWS = CHECKED_ROWS | {
     "requests-70-five": compared(links.steady_requests, 70, nodes=5),
     "requests-300": compared(links.steady_requests, 300),
     "lone-put-2": compared(links.lone_put, 2),
@@ -75,3 +89,29 @@ ROWS = CHECKED_ROWS | {
     "group-rate-30": Row(partial(group_rate.full_rate, round_trip_ms=30)),
     "group-rate-150": Row(partial(group_rate.full_rate, round_trip_ms=150)),
 }
+
+# The points of the chart.
+LINK_LOADS = (50, 80, 133, 200, 1000)
+
+CHECKED_OVERLOAD_ROWS = {
+    "overload-link-200": compared(partial(overload.of_link, percent=200)),
+    "overload-link-1000": compared(partial(overload.of_link, percent=1000)),
+    "overload-disk-200": compared(partial(overload.of_disk, percent=200)),
+    "leases-all-stall": compared(leases.all_stall),
+    "lone-renewal": compared(leases.lone_renewal_cost),
+    "large-packets-vanish": compared(interruptions.large_packets_vanish),
+    "slow-leader-disk-100ms": compared(partial(disks.slow_leader, sync_ms=100)),
+}
+
+OVERLOAD_ROWS = {
+    **{
+        f"overload-link-{percent}": compared(partial(overload.of_link, percent=percent))
+        for percent in LINK_LOADS
+    },
+    **CHECKED_OVERLOAD_ROWS,
+    "overload-cpu-200": compared(partial(overload.of_cpu, percent=200)),
+    "overload-cpu-1000": compared(partial(overload.of_cpu, percent=1000)),
+    "busy-neighbours": Row(group_rate.busy_neighbours),
+}
+
+ROWS = LINK_ROWS | OVERLOAD_ROWS

@@ -8,9 +8,9 @@ from figures import Figure
 from load import Load
 
 
-async def slow_leader(cluster: Cluster) -> list[Figure]:
+async def slow_leader(cluster: Cluster, sync_ms: int) -> list[Figure]:
     slow = await cluster.leader()
-    slow.disk.set_sync_time(500)
+    slow.disk.set_sync_time(sync_ms)
     load = Load(cluster)
     async with load.through(cluster.others(slow)):
         # The first half leaves time for a transfer of leadership.

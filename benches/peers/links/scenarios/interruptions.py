@@ -1,6 +1,7 @@
 """Processes that pause, packets that are dropped, and hosts that vanish."""
 
 import asyncio
+import os
 import signal
 import statistics
 import time
@@ -10,6 +11,7 @@ from cluster import Cluster, Node
 from etcd_client import REQUEST_ERRORS
 from figures import Figure
 from load import Load
+from scenarios.leases import start_holders
 
 HICCUPS = 8
 HICCUP_SECONDS = 0.3
@@ -66,6 +68,25 @@ async def failover(cluster: Cluster) -> list[Figure]:
         Figure(f"New terms in {FAILOVERS} failovers", new_terms, limit=3 * FAILOVERS),
         Figure("Median failover, s", statistics.median(durations), ratio_target=1.2),
         Figure("Slowest failover, s", max(durations)),
+    ]
+
+
+async def large_packets_vanish(cluster: Cluster) -> list[Figure]:
+    leader = await cluster.leader()
+    holders = await start_holders(cluster.others(leader), ttl=10, count=12)
+    first_term = await cluster.term()
+    cluster.network.limit_packets(leader.host, 1400)
+    vanished_at = time.monotonic()
+    with suppress(*REQUEST_ERRORS):
+        await leader.client.put(b"large", os.urandom(5000), deadline=1)
+    await asyncio.gather(*map(_put_until_accepted, cluster.others(leader)))
+    seconds = time.monotonic() - vanished_at
+    await asyncio.sleep(10)
+    return [
+        Figure("Writes resume after, s", seconds, ratio_target=1),
+        # A split vote costs a further term.
+        Figure("New terms", await cluster.term() - first_term, limit=3),
+        Figure("Leases lost", sum(holder.has_timed_out() for holder in holders), limit=0),
     ]
 
 

@@ -62,27 +62,38 @@ class Holder:
 
 async def follower_stalls(cluster: Cluster) -> list[Figure]:
     follower = cluster.others(await cluster.leader())[0]
-    return await _hold_during_stall(cluster, [follower], ttl=10, stalled=follower, seconds=12)
+    return await _hold_during_stall(cluster, [follower], ttl=10, stalled=[follower], seconds=12)
 
 
 async def leader_stalls(cluster: Cluster) -> list[Figure]:
     leader = await cluster.leader()
     followers = cluster.others(leader)
-    return await _hold_during_stall(cluster, followers, ttl=5, stalled=leader, seconds=9)
+    return await _hold_during_stall(cluster, followers, ttl=5, stalled=[leader], seconds=9)
 
 
-async def _hold_during_stall(
-    cluster: Cluster, through: list[Node], ttl: int, stalled: Node, seconds: int
-) -> list[Figure]:
+async def all_stall(cluster: Cluster) -> list[Figure]:
+    nodes = cluster.nodes
+    return await _hold_during_stall(cluster, nodes, ttl=5, stalled=nodes, seconds=9)
+
+
+async def start_holders(through: list[Node], ttl: int, count: int) -> list[Holder]:
     holders: list[Holder] = []
-    for number in range(HOLDERS):
+    for number in range(count):
         node = through[number % len(through)]
         lease = await node.client.grant(ttl)
         await node.client.put(PREFIX + str(number).encode(), lease=lease)
         holders.append(Holder(node, lease, ttl))
-        # The stall is to meet holders in every phase between two renewals.
-        await asyncio.sleep(ttl / 3 / HOLDERS)
-    stalled.disk.stall(seconds)
+        # A fault is to meet holders in every phase between two renewals.
+        await asyncio.sleep(ttl / 3 / count)
+    return holders
+
+
+async def _hold_during_stall(
+    cluster: Cluster, through: list[Node], ttl: int, stalled: list[Node], seconds: int
+) -> list[Figure]:
+    holders = await start_holders(through, ttl, HOLDERS)
+    for node in stalled:
+        node.disk.stall(seconds)
     await asyncio.sleep(seconds + 3)
 
     client = (await cluster.leader()).client
@@ -130,8 +141,8 @@ async def renewal_cost(cluster: Cluster) -> list[Figure]:
 
     async with asyncio.TaskGroup() as tasks:
         clients = [tasks.create_task(renew_through(node)) for node in nodes]
-        # Skiff paces renewals only after a burst.
-        await asyncio.sleep(8)
+        # The grants must be over.
+        await asyncio.sleep(4)
         renewed = 0
         bytes_before = bytes_per_node()
         syncs_before = syncs_per_node()
@@ -142,6 +153,26 @@ async def renewal_cost(cluster: Cluster) -> list[Figure]:
             client.cancel()
     return [
         Figure("Renewals", renewed),
-        Figure("Bytes written per renewal and node", written / renewed, limit=900),
-        Figure("Syncs per renewal and node", syncs / renewed),
+        Figure("Bytes written per renewal and node", written / renewed, limit=10),
+        Figure("Syncs per renewal and node", syncs / renewed, limit=0.1),
     ]
+
+
+async def lone_renewal_cost(cluster: Cluster) -> list[Figure]:
+    ttl = 6
+    # The cluster's periodic work syncs too, so the pauses are short.
+    renewals = 100
+    pause_seconds = 0.2
+    node = cluster.others(await cluster.leader())[0]
+    lease = await node.client.grant(ttl)
+    # The followers and any periodic work store the grant first.
+    await asyncio.sleep(ttl / 3)
+    syncs_before = sum(one.disk.syncs for one in cluster.nodes)
+    async with node.client.renewals() as stream:
+        for _ in range(renewals):
+            await stream.send(lease)
+            if await stream.receive() <= 0:
+                raise RuntimeError("the lease has ended")
+            await asyncio.sleep(pause_seconds)
+    syncs = sum(one.disk.syncs for one in cluster.nodes) - syncs_before
+    return [Figure("Syncs per renewal and node", syncs / renewals / len(cluster.nodes), limit=0.1)]

@@ -6,7 +6,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use futures_util::{
+    StreamExt, TryStreamExt,
+    future::{join_all, try_join_all},
+    stream,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skiff::{At, Bytes, Consistency, Host, LogTime, Node, Raw, Role, StateMachine};
@@ -78,6 +82,7 @@ impl Handler for SkiffHost {
                 let neighbour = callers::run(&self.nodes[groups..=groups], CALLERS, millis);
                 json!(tokio::try_join!(measured, neighbour)?.0)
             }
+            ("crowd", &[groups, millis]) => self.crowd(groups, millis as u64).await,
             ("terms", &[groups]) => json!(self.nodes[..groups].iter().map(Node::term).sum::<u64>()),
             ("tallies", []) => json!(self.tallies().await?),
             ("timers", []) => json!(self.set_timers().await?),
@@ -132,6 +137,36 @@ impl SkiffHost {
             }
             sleep(10 * POLL).await;
         }
+    }
+
+    /// Keeps two large commands in flight in each of the first groups, and a small one in the others.
+    async fn crowd(&self, busy_groups: usize, millis: u64) -> Value {
+        let end = Instant::now() + Duration::from_millis(millis);
+        let write = async |nodes: &[Node<Machine>], bytes, timeout| {
+            let call = async |node: &Node<Machine>| {
+                let mut results = Vec::new();
+                while Instant::now() < end && node.is_leader() {
+                    let command = Raw(payload::padded(0, bytes));
+                    results.push(node.command_within(command, timeout).await.is_ok());
+                    sleep(POLL).await;
+                }
+                results
+            };
+            join_all(nodes.iter().map(call)).await.concat()
+        };
+        let (busy, quiet) = self.nodes.split_at(busy_groups);
+        let busy_twice = [busy, busy].concat();
+        let (large, small) = tokio::join!(
+            write(&busy_twice, 100_000, Duration::from_secs(60)),
+            write(quiet, 16, Duration::from_secs(3))
+        );
+        let failed = |results: &[bool]| results.iter().filter(|is_ok| !**is_ok).count();
+        json!({
+            "large": large.len(),
+            "large_failed": failed(&large),
+            "small": small.len(),
+            "small_failed": failed(&small),
+        })
     }
 
     async fn tallies(&self) -> Result<Vec<Tally>> {
