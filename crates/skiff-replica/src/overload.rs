@@ -167,16 +167,17 @@ impl Overload {
         self.fits(member, ahead, self.patience(left, now), now)
     }
 
-    /// Whether a leader admits this command. A refusal starts or continues the shedding.
+    /// Whether a leader admits an entry with this command, or without one. A refusal starts or
+    /// continues the shedding.
     pub(crate) fn admits(
         &mut self,
-        command: &Bytes,
+        command: Option<&Bytes>,
         left: u64,
         member: &Member,
         local: &mut Local,
     ) -> bool {
         let now = local.now;
-        if local.settings.is_urgent(command) {
+        if command.is_some_and(|command| local.settings.is_urgent(command)) {
             // Of several timeouts the shortest counts, until its commands cease.
             if self.urgent.get(now).is_none_or(|nanos| left <= nanos.saturating_add(nanos / 4)) {
                 let forgotten_at = now.after(left.saturating_mul(2));
@@ -190,7 +191,7 @@ impl Overload {
             return true;
         }
         // Only a command that would be refused is decoded.
-        if local.settings.class_of(command).frees_space
+        if command.is_some_and(|command| local.settings.class_of(command).frees_space)
             && fits(Patience { frees_space: true, ..patience })
         {
             return true;

@@ -21,7 +21,9 @@ pub enum CommandError {
     },
     /// The command would wait beyond its deadline, or too many requests are pending. The command was
     /// not applied: retry later.
-    #[error("too many pending requests ({bytes} bytes): try again later")]
+    #[error(
+        "the backlog ({bytes} bytes) is too large, or too slow for the timeout: try again later"
+    )]
     Busy {
         /// The size of the pending requests in bytes.
         bytes: usize,

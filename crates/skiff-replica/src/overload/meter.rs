@@ -180,6 +180,8 @@ impl Meter {
             _ if is_saturated => Some(measured),
             Some(known) if is_shedding || !has_caught_up => {
                 let is_faster = known.time_for(work) > nanos;
+                // A few cheap entries must not let a whole crowd of waiting callers in.
+                let work = work.min(scale(known.work.saturating_mul(2), nanos, known.nanos).max(1));
                 Some(if is_faster { Speed { work, nanos, ..known } } else { known })
             }
             _ => (measured.step >= WINDOW_MIN).then_some(measured),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use skiff_core::{Raft, Token};
-use skiff_transport::Envelope;
+use skiff_transport::{Envelope, SessionAsk};
 
 use super::{Replica, phase::Phase};
 use crate::{
@@ -189,16 +189,22 @@ impl Replica {
         validation::check_versions(proposal, raft.membership(), &cx.peers, &cx.local)
     }
 
-    /// The refusal of a new command that would wait beyond its deadline.
+    /// The refusal of a command that would wait beyond its deadline.
     fn check_overload(&mut self, token: Token, proposal: &Proposal) -> Option<Refused> {
         let Phase::Member(member) = &self.phase else { return None };
         let cx = &mut self.cx;
-        let command = proposal.command().filter(|_| cx.requests.is_new(token))?;
+        let command = proposal.command();
+        // Otherwise callers would gather behind the backlog, and then send their commands all at once.
+        let begins_session = matches!(proposal, Proposal::Session(SessionAsk::Begin { .. }));
+        if command.is_none() && !begins_session {
+            return None;
+        }
         let left = cx.requests.time_left(token, cx.local.now);
         if member.raft.is_leader() {
             let is_admitted = self.overload.admits(command, left, member, &mut cx.local);
             return (!is_admitted).then(|| backlog_refusal(member, cx));
         }
+        let command = command.filter(|_| cx.requests.is_new(token))?;
         let bytes = cx.requests.waiting_bytes();
         let is_throttled = !self.overload.may_forward(command, left, bytes, &cx.local)
             && member.raft.leader().is_some()
