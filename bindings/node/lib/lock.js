@@ -26,6 +26,12 @@ const USABLE = 0.9;
 const RENEWALS_PER_TTL = 4;
 /** The part of the TTL after which a renewal times out, and so shows whether it is committed. */
 const RENEWAL_TIMEOUT = 0.6;
+/**
+ * That is too late to survive the loss of one renewal, as with its leader. So a renewal that takes the
+ * first of these parts of the TTL is repeated, with the second as the timeout.
+ */
+const SLOW_RENEWAL = 0.1;
+const REPETITION_TIMEOUT = 0.2;
 const RETRY_DELAY = 50;
 const TRANSIENT = ['ENOTLEADER', 'ELEADERSHIPLOST', 'ETIMEOUT', 'EDISCONNECTED', 'EBUSY', 'ENOTREPLAYED', 'ESESSIONEXPIRED'];
 
@@ -171,9 +177,17 @@ class Lock {
 
   /** Renewals overlap, so that one that waits for a dead leader does not delay the next. */
   async #renew() {
+    const { ttl } = this.#claim;
+    const repetition = setTimeout(() => this.#renewWithin(ttl * REPETITION_TIMEOUT), ttl * SLOW_RENEWAL);
+    await this.#renewWithin(ttl * RENEWAL_TIMEOUT);
+    clearTimeout(repetition);
+  }
+
+  /** @param {number} timeout */
+  async #renewWithin(timeout) {
     if (this.#checkDeadline() <= 0) return;
     const age = stopwatch();
-    const result = await this.#claim.send('renew', this.#claim.ttl * RENEWAL_TIMEOUT, this.#grantedAt).catch((error) => {
+    const result = await this.#claim.send('renew', timeout, this.#grantedAt).catch((error) => {
       const isCommitted = error.code === 'ETIMEOUT' && error.outcome === 'applied';
       return isCommitted && this.#checkDeadline() > 0 ? { token: this.#grantedAt } : undefined;
     });

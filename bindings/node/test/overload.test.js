@@ -34,6 +34,16 @@ test('twice the capacity is refused at once, and the rest succeeds', async (t) =
   await nodes[0].command('later', { timeout: 10_000 });
 });
 
+test('the sessions of an exactly-once client do not gather behind the backlog', async (t) => {
+  const nodes = await slowCluster(t);
+  const client = new Client({ peers: nodes.map((node) => node.address), exactlyOnce: true });
+  t.after(() => client.close());
+  await offer([client], 50, 6);
+  const counts = await offer([client], 50, 6);
+  t.diagnostic(JSON.stringify(counts));
+  assert.ok(counts.ok >= 25, JSON.stringify(counts));
+});
+
 test('locks outlast a backlog of more than their ttl', async (t) => {
   const nodes = await slowCluster(t, { stallTimeout: 60_000 });
   const client = new Client({ peers: nodes.map((node) => node.address) });
@@ -43,4 +53,16 @@ test('locks outlast a backlog of more than their ttl', async (t) => {
   await sleep(1000);
   assert.deepStrictEqual(locks.map((lock) => lock.signal.reason), [undefined, undefined, undefined, undefined]);
   assert.strictEqual(await nodes[0].tryLock('lock1'), null);
+});
+
+test('a lock outlasts the loss of one renewal during a backlog', async (t) => {
+  const [holder] = await slowCluster(t, { stallTimeout: 60_000 });
+  const lock = await holder.lock('a', { ttl: 6000 });
+  const backlog = Array.from({ length: 80 }, (_, number) => holder.command(number, { timeout: 60_000 }));
+  await sleep(500);
+  // As when the leader dies with it, the next renewal has no response.
+  const { mock } = t.mock.method(holder.engine, 'command', () => () => {}, { times: 1 });
+  await Promise.all(backlog);
+  assert.strictEqual(mock.callCount(), 1);
+  lock.signal.throwIfAborted();
 });
