@@ -273,7 +273,7 @@ pub(super) const TABLE: &[Row] = &[
         class: Class::Ignored,
         names: "experimental-enable-lease-checkpoint? \
                 experimental-enable-lease-checkpoint-persist?",
-        text: "an election never restarts a TTL",
+        text: "elections restart a TTL at most twice",
     },
     Row {
         class: Class::Ignored,
