@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use metrics::Counter;
 use prost::Message;
-use skiff::{CommandError, Consistency, Index, Node, ReadError, Role};
+use skiff::{CommandError, Consistency, Index, Node, ReadError, Role, StateMachine};
 use tokio::{
     sync::SetOnce,
     time::{Instant, sleep, timeout},
@@ -191,7 +191,8 @@ impl Backend {
             left.min(self.timeout())
         };
         let overloaded_at = *lock(&self.overloaded_at);
-        if overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY) {
+        let frees_space = || Store::frees_space(&command.clone().into());
+        if overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY) && !frees_space() {
             Box::pin(self.check_lag(LAG_LIMIT_MIN.max(left() / 4))).await?;
         }
         let outcome = self.commit(user, command, left()).await?;
@@ -206,7 +207,7 @@ impl Backend {
             return Ok(());
         }
         match self.node.read_within(Consistency::max_age(limit), limit, |_| ()).await {
-            Err(ReadError::Timeout { .. }) => Err(Error::TooManyRequests),
+            Err(ReadError::Timeout) => Err(Error::TooManyRequests),
             // The command meets any other failure itself.
             _ => Ok(()),
         }
