@@ -47,12 +47,13 @@ fn large_command() -> Ask {
     Ask::Command(command.into())
 }
 
-/// One command takes ten seconds to reach the first follower, and the connections break once.
+/// The connections break once, and the command then takes ten seconds to reach the first follower.
 fn check_slow_link(cluster: &mut LabCluster<'_>) -> Fallible {
     let leader = cluster.leader;
     let term = cluster.raft(leader)?.term();
     cluster.lab.nodes[leader].black_hole = Some(BlackHole::Lane);
     cluster.send(leader, large_command())?;
+    cluster.run_for(SILENCE)?;
     cluster.lab.nodes[leader].black_hole = None;
     cluster.lab.links = Some(SlowLinks::new(vec![0; 3], LARGE_BYTES as u64 / 10));
     break_connections(cluster, leader)?;
