@@ -43,7 +43,7 @@ pub(crate) enum DiskHistory {
     Sound,
     /// The node also follows the holds of entries that only its peers have.
     MayHaveBeenFull,
-    /// The log may have lost a hold's entry.
+    /// The log may have lost a hold's entry, or have been compacted past an unreadable one.
     MayBeCorrupt,
 }
 

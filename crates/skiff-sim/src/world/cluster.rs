@@ -150,7 +150,7 @@ impl<'w> Cluster<'w> {
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
-        let disk = if cx.plan.mode != Mode::Crash {
+        let disk = if cx.plan.mode != Mode::Crash || node.may_have_found_corruption() {
             DiskHistory::MayBeCorrupt
         } else if node.may_have_been_full() {
             DiskHistory::MayHaveBeenFull
