@@ -88,13 +88,13 @@ impl RecentTimeout {
         (now < self.forgotten_at).then_some(self.nanos)
     }
 
-    /// Whether a command with this time left is no more patient. Equal timeouts differ a little once
+    /// Whether a command with this time left has at most that timeout. Equal timeouts differ a little once
     /// they have crossed a network.
     fn covers(self, left: u64, now: Instant) -> bool {
         self.get(now).is_some_and(|nanos| left <= nanos.saturating_add(nanos / 4))
     }
 
-    /// Returns `false` for a command that is far less patient than the recent ones, and so says nothing
+    /// Returns `false` for a command whose timeout is far shorter than the recent ones, and so says nothing
     /// about them.
     fn record_refusal(&mut self, left: u64, now: Instant) -> bool {
         if !self.covers(left, now) {
@@ -109,10 +109,17 @@ impl RecentTimeout {
 
 /// The nanoseconds that a command may take.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
+struct TimeBudget {
     to_commit: u64,
     to_apply: u64,
     frees_space: bool,
+}
+
+/// The kind of a command that is subject to shedding.
+#[derive(Clone, Copy, Debug)]
+enum Shed {
+    Ordinary,
+    FreesSpace,
 }
 
 /// The commands that would wait ahead of a new one, besides those in the log.
@@ -164,7 +171,7 @@ impl Overload {
     /// Whether a leader admits any command with this time left, behind `ahead`.
     #[inline]
     pub(crate) fn has_time(&self, member: &Member, ahead: Ahead, left: u64, now: Instant) -> bool {
-        self.fits(member, ahead, self.patience(left, now), now)
+        self.fits(member, ahead, self.budget(left, now), now)
     }
 
     /// Whether a leader admits an entry with this command, or without one. A refusal starts or
@@ -185,20 +192,20 @@ impl Overload {
             }
             return true;
         }
-        let fits = |patience| self.fits(member, Ahead::default(), patience, now);
-        let patience = self.patience(left, now);
-        if fits(patience) {
+        let fits = |budget| self.fits(member, Ahead::default(), budget, now);
+        let budget = self.budget(left, now);
+        if fits(budget) {
             return true;
         }
         // Only a command that would be refused is decoded.
         if command.is_some_and(|command| local.settings.class_of(command).frees_space)
-            && fits(Patience { frees_space: true, ..patience })
+            && fits(TimeBudget { frees_space: true, ..budget })
         {
             return true;
         }
-        // A refusal that only makes room for urgent commands must not shed the patient ones.
-        let is_for_urgent = fits(Patience { to_commit: left, ..patience });
-        let missed = if is_for_urgent { patience.to_commit } else { left };
+        // A refusal that only makes room for urgent commands must not shed those with long timeouts.
+        let is_for_urgent = fits(TimeBudget { to_commit: left, ..budget });
+        let missed = if is_for_urgent { budget.to_commit } else { left };
         if self.shedding.get(now).is_none() {
             local.emit(Event::Remark(OVERLOADED.to_owned()));
         }
@@ -209,45 +216,21 @@ impl Overload {
         false
     }
 
-    fn patience(&self, left: u64, now: Instant) -> Patience {
+    fn budget(&self, left: u64, now: Instant) -> TimeBudget {
         let for_urgent = self.urgent.get(now).map_or(left, |urgent| SHORT_WAIT.max(urgent / 2));
-        Patience { to_commit: left.min(for_urgent), to_apply: left, frees_space: false }
+        TimeBudget { to_commit: left.min(for_urgent), to_apply: left, frees_space: false }
     }
 
     #[inline]
-    fn fits(&self, member: &Member, ahead: Ahead, patience: Patience, now: Instant) -> bool {
-        let Patience { to_commit, to_apply, frees_space } = patience;
+    fn fits(&self, member: &Member, ahead: Ahead, budget: TimeBudget, now: Instant) -> bool {
+        let TimeBudget { to_commit, to_apply, frees_space } = budget;
         let is_shed = self.shedding.covers(to_apply, now);
-        let is_timely = |meter: &Meter, work: u64, left: u64| {
-            let current_step = meter.repeated_step(now);
-            if current_step > left {
-                return false;
-            }
-            let Some(speed) = meter.speed else { return true };
-            let outlasts_two_steps = speed.step.max(current_step) >= left / 2;
-            if !speed.is_saturated && !outlasts_two_steps && !is_shed {
-                return true;
-            }
-            let is_behind = meter.behind_since.is_some_and(|at| now.since(at) >= left / 4);
-            // The rest of the time is for the way to the leader and back. But a queue that is shorter
-            // than its steps would run empty between them.
-            let short_wait = SHORT_WAIT.min(left / 4).max(speed.nanos.min(left / 2));
-            let longest = if is_shed && frees_space {
-                (short_wait * 2).min(left / 4 * 3)
-            } else if is_shed {
-                short_wait
-            } else if is_behind || outlasts_two_steps {
-                left
-            } else {
-                return true;
-            };
-            speed.time_for(work) <= longest
-        };
+        let shed = is_shed.then_some(if frees_space { Shed::FreesSpace } else { Shed::Ordinary });
         let raft = &member.raft;
         let bytes = raft.uncommitted_bytes() + ahead.bytes;
         let entries = raft.last().index.0.saturating_sub(member.applied().0);
-        is_timely(&self.commits, bytes as u64, to_commit)
-            && is_timely(&self.applies, entries + ahead.commands as u64, to_apply)
+        is_timely(&self.commits, bytes as u64, to_commit, shed, now)
+            && is_timely(&self.applies, entries + ahead.commands as u64, to_apply, shed, now)
     }
 
     /// Whether a follower forwards this command, while `unanswered` bytes await the leader's answer.
@@ -290,6 +273,30 @@ impl Overload {
     pub(crate) const fn forward_succeeded(&mut self, size: usize) {
         self.forwarding_bytes = self.forwarding_bytes.saturating_add(size);
     }
+}
+
+/// Whether a command with this time left may join one queue, in which `work` is waiting.
+#[inline]
+fn is_timely(meter: &Meter, work: u64, left: u64, shed: Option<Shed>, now: Instant) -> bool {
+    let current_step = meter.repeated_step(now);
+    if current_step > left {
+        return false;
+    }
+    let Some(speed) = meter.speed else { return true };
+    // The rest of the time is for the way to the leader and back. But a queue that is shorter than its
+    // steps would run empty between them.
+    let short_wait = SHORT_WAIT.min(left / 4).max(speed.nanos.min(left / 2));
+    // A command waits for the step in progress, and then for its own.
+    let outlasts_two_steps = speed.step.max(current_step) >= left / 2;
+    let is_behind = meter.behind_since.is_some_and(|at| now.since(at) >= left / 4);
+    let longest = match shed {
+        Some(Shed::FreesSpace) => (short_wait * 2).min(left / 4 * 3),
+        Some(Shed::Ordinary) => short_wait,
+        None if outlasts_two_steps || (speed.is_saturated && is_behind) => left,
+        // The speed is only a lower bound, or is too recent to predict the wait.
+        None => return true,
+    };
+    speed.time_for(work) <= longest
 }
 
 const OVERLOADED: &str = "commands arrive faster than the cluster completes them, so those that \
