@@ -208,12 +208,13 @@ fn an_abandoned_lease_ends_under_repeated_elections() {
 #[test_fork::test]
 fn an_abandoned_lease_ends_in_a_loop_of_restarts() {
     with_cluster(|cluster| async move {
-        let request = LeaseGrantRequest { ttl: 20, id: 0 };
+        let request = LeaseGrantRequest { ttl: 60, id: 0 };
         let lease: LeaseResponse = cluster.call(0, "Lease/LeaseGrant", request).await.unwrap();
-        for _ in 0..6 {
+        // The second restart begins the last TTL, and three runs of 30 s outlast it.
+        for _ in 0..4 {
             cluster.machines.into_iter().for_each(Machine::cut_power);
             start_servers(cluster.machines, &cluster.addresses);
-            sleep(10 * SECOND).await;
+            sleep(30 * SECOND).await;
         }
         assert!(!cluster.exists(0, lease.id).await);
     });
