@@ -4,12 +4,15 @@
 #[path = "../../common/findings.rs"]
 mod findings;
 
-use std::ffi::OsStr;
+use std::{collections::BTreeSet, ffi::OsStr, process::Command};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{etcd::Etcd, options, released, run};
-use crate::{cluster::Cluster, common::SKIFF};
+use crate::{
+    cluster::Cluster,
+    common::{SKIFF, finish},
+};
 
 #[test]
 #[ignore = "needs the released program: `just upgrade-test`"]
@@ -52,26 +55,54 @@ fn a_rolling_upgrade_and_its_rollback_keep_the_nodes_of_an_etcd_cluster_equal() 
     let mut cluster = Etcd::bootstrapped(&released);
     let peers = cluster.peers.join(",");
     let mut roles = Vec::new();
+    let mut leases = Vec::new();
     cluster.write(3);
     let old = &*released;
+    let mut programs = [old; 3];
     for (to, last) in [(current, old), (old, old), (current, current)] {
         // As above, `n2` catches up from each leader, and then leads.
         for (node, program) in [(0, to), (2, old), (1, to), (2, last)] {
             cluster.stop(node);
             cluster.write(7);
             cluster.start(node, program);
+            programs[node] = program;
             cluster.write(3);
             run(&released, &["transfer", "--to", &format!("n{node}"), "--nodes", &peers]);
             cluster.write(3);
-            run(&released, &["compare", "--nodes", &peers]);
+            assert_compares_store_version_of(node, programs, &peers);
             cluster.common_hash();
 
-            // The hash does not cover the roles.
+            // The hash covers neither the roles nor the leases.
             let role = format!("role-{:02}", roles.len());
             cluster.call(0, "auth/role/add", json!({ "name": role }));
             roles.push(role);
-            assert_eq!(cluster.call(node, "auth/role/list", json!({}))["roles"], json!(roles));
+            let lease = 1_000_000 + roles.len();
+            cluster.call(0, "lease/grant", json!({ "ID": lease, "TTL": 3600 }));
+            leases.push(json!({ "ID": lease.to_string() }));
+            for node in 0..3 {
+                assert_eq!(cluster.call(node, "auth/role/list", json!({}))["roles"], json!(roles));
+                assert_eq!(cluster.call(node, "lease/leases", json!({}))["leases"], json!(leases));
+            }
         }
+    }
+}
+
+/// The two programs have different versions of the store, whose digests are never compared. Every
+/// node with the leader's program must be compared, and be equal.
+fn assert_compares_store_version_of(leader: usize, programs: [&OsStr; 3], peers: &str) {
+    let mut compare = Command::new(released());
+    compare.args(["compare", "--json", "--timeout", "20s", "--nodes", peers]);
+    let found: Value = serde_json::from_slice(&finish(compare).stdout).unwrap();
+    let names =
+        |list: &str| -> BTreeSet<String> { serde_json::from_value(found[list].clone()).unwrap() };
+    let nodes = |is_same: bool| -> BTreeSet<String> {
+        let selected = (0..3).filter(|node| (programs[*node] == programs[leader]) == is_same);
+        selected.map(|node| format!("n{node}")).collect()
+    };
+    assert_eq!(names("different"), BTreeSet::new(), "{found}");
+    assert_eq!(names("silent"), nodes(false), "{found}");
+    if nodes(true).len() > 1 {
+        assert_eq!(names("equal"), nodes(true), "{found}");
     }
 }
 
