@@ -190,6 +190,13 @@ impl Local {
         Fatal::CommittedConflict { leader, term, index, committed }
     }
 
+    /// The last entry that a restart does not need.
+    pub(crate) fn covered(&self) -> Index {
+        let applied = self.apply.applied.min(self.snapshot.index);
+        let applied = applied.min(self.apply.checkpoint.unwrap_or(applied));
+        applied.min(self.log.durable)
+    }
+
     /// Compacts the log up to the latest snapshot, except for a trailing window. Never passes
     /// `limit`, the applied index, or the checkpoint of a durable state machine.
     pub(crate) fn compact(&mut self, limit: Index) {
@@ -197,13 +204,13 @@ impl Local {
             return;
         }
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
-        let applied = self.apply.applied.min(self.snapshot.index);
-        let applied = applied.min(self.apply.checkpoint.unwrap_or(applied));
-        let due = applied.min(self.log.durable).min(window);
+        let covered = self.covered();
+        let due = covered.min(window);
         self.blocking_hold = self.hold.filter(|hold| *hold < due);
         let due = self.blocking_hold.unwrap_or(due);
-        // No window, hold or peer has any use for a log that ends at an unreadable entry.
-        let corrupt = self.corrupt_through.min(applied).min(self.log.durable);
+        // No window or peer has any use for a log that ends at an unreadable entry. A hold has.
+        let corrupt = self.corrupt_through.min(covered);
+        let corrupt = self.hold.map_or(corrupt, |hold| hold.min(corrupt));
         let to = due.min(limit).max(corrupt);
         self.deferred_compaction = if to < due { due } else { Index::ZERO };
         if to <= self.log.base.index {

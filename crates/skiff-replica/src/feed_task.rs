@@ -32,7 +32,7 @@ pub enum FeedTask {
     MeasureHistory,
     /// Read the start of this range of the feed for a peer. The range is applied.
     Read {
-        /// The member that has asked.
+        /// The member that has asked. A node asks itself for the entries before a corrupt one.
         peer: NodeId,
         /// Its request.
         fetch: FeedFetch,

@@ -23,10 +23,30 @@ impl Raft {
     }
 
     /// Compacts the log up to this unreadable entry as soon as a snapshot covers it, whatever the
-    /// trailing window, a hold or a peer would retain.
+    /// trailing window or a peer would retain. A [hold](Self::hold_log) still limits the compaction.
     pub fn compact_corrupt(&mut self, through: Option<Index>) {
         self.local.corrupt_through = through.unwrap_or(Index::ZERO);
         if through.is_some() && self.stopped.is_none() {
+            self.compact();
+        }
+    }
+
+    /// The index to which the log would be [compacted](Self::compact_corrupt) now, if a hold did not
+    /// keep its first entry.
+    #[must_use]
+    pub fn held_corruption(&self) -> Option<Index> {
+        let local = &self.local;
+        let base = local.log.base.index;
+        let through = local.corrupt_through.min(local.covered());
+        let is_held = local.hold.is_some_and(|hold| hold <= base);
+        let may_compact = !local.is_compaction_paused && self.stopped.is_none();
+        (through > base && is_held && may_compact).then_some(through)
+    }
+
+    /// Moves the hold to `index`, and compacts the log at once.
+    pub fn release_log(&mut self, index: Index) {
+        self.hold_log(Some(index));
+        if self.stopped.is_none() {
             self.compact();
         }
     }

@@ -206,7 +206,7 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedC
             // get a refusal.
             Err(Halt::Stopped) if reader.passed() < fetch.first => return None,
             Err(Halt::Failed(FeedError::Store(error))) if reader.passed() < fetch.first => {
-                warn!(target: "skiff::feed", %error, "cannot read a held feed for a peer");
+                warn!(target: "skiff::feed", %error, "cannot read a held feed to copy it");
                 return None;
             }
             // The peer gets what precedes the gap, and asks another member for the rest.

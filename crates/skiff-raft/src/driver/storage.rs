@@ -330,12 +330,22 @@ impl Storage {
         let reader = self.reader();
         let mailbox = self.mailbox.clone();
         self.workers.spawn(async move {
-            let entries =
-                loading::load(reader, from, to, FEED_BYTES, || !mailbox.is_closed()).await;
-            if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
-                mailbox.notify(Notice::DataFault(fault));
+            let mut to = to;
+            loop {
+                let is_wanted = || !mailbox.is_closed();
+                let entries =
+                    loading::load(Arc::clone(&reader), from, to, FEED_BYTES, is_wanted).await;
+                if let Some(fault) = entries.as_ref().err().and_then(checks::read_error) {
+                    mailbox.notify(Notice::DataFault(fault));
+                }
+                // One unreadable entry fails the whole read, but the feed needs those before it.
+                let half = to.0.saturating_sub(from.0) / 2;
+                if entries.is_ok() || half == 0 {
+                    let _gone = reply.send(entries);
+                    return;
+                }
+                to = Index(from.0 + half);
             }
-            let _gone = reply.send(entries);
         });
     }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use skiff::{
-    Builder, Consistency, Host, Node, Status,
+    Builder, Consistency, Cursor, FeedItem, Host, Node, Status,
     core::{Entry, Index, Position, Write},
     storage::{
         Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence, Recovered,
@@ -339,4 +339,49 @@ async fn only_a_deleted_directory_excuses_a_failed_save_at_a_stop() {
             assert!(stopped.unwrap_err().is_damage());
         }
     }
+}
+
+/// The commands that a feed delivers from `cursor` on, up to the applied index or the first gap.
+async fn delivered(node: &Node<Counter>, cursor: Cursor) -> Vec<u64> {
+    let mut indexes = Vec::new();
+    let Ok(mut feed) = node.feed_from(cursor).await else { return indexes };
+    while feed.cursor().index() < node.applied() {
+        match soon("an item", feed.next()).await {
+            Ok(Some(FeedItem::Command { at, .. })) => indexes.push(at.index.0),
+            Ok(Some(_)) => {}
+            Ok(None) | Err(_) => break,
+        }
+    }
+    indexes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_node_loses_only_the_corrupt_command_of_a_held_feed() {
+    let store = Faulty::default();
+    let node = after_commands(store.builder()).await;
+    node.hold_feed("outbox", Cursor::START).await.unwrap();
+    let all = delivered(&node, Cursor::START).await;
+    let (before, rest) = all.split_at(12);
+    let corrupt = rest[0];
+    store.faults.corrupt.store(corrupt, SeqCst);
+    store.faults.is_reported.store(true, SeqCst);
+    until(&node, |status| status.first == corrupt + 1 && !is_unsaved(status)).await;
+    assert_eq!(delivered(&node, Cursor::START).await, before);
+
+    node.stop().await.unwrap();
+    let node = store.builder().start().await.unwrap();
+    node.replayed().await.unwrap();
+    assert_eq!(delivered(&node, Cursor::START).await, before);
+    let after = Cursor::new(node.cursor().instance(), Index(corrupt));
+    assert_eq!(delivered(&node, after).await, rest[1..]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_that_finds_a_corrupt_command_delivers_those_before_it() {
+    let store = Faulty::default();
+    let node = after_commands(store.builder()).await;
+    let all = delivered(&node, Cursor::START).await;
+    node.hold_feed("outbox", Cursor::START).await.unwrap();
+    store.faults.corrupt.store(all[12], SeqCst);
+    assert_eq!(delivered(&node, Cursor::START).await, all[..12]);
 }

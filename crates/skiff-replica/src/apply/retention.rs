@@ -11,6 +11,8 @@
 //! A lack of space never ends a hold. The node refuses commands instead, and names the oldest hold.
 //! A member that can store no further entry learns from its peers when a hold has [moved](release).
 //!
+//! A corrupt entry does not end a hold either. The node [saves](salvage) the entries before it.
+//!
 //! Only the user can set a *bound*, which applies to both parts together. A hold that this node has
 //! compacted past still keeps the remaining log, up to the same bound. The consumer may be reading
 //! from another member, and can use this node again once its hold has advanced into that log.
@@ -21,6 +23,7 @@ mod history_size;
 mod log_size;
 mod promotion;
 mod release;
+mod salvage;
 mod server;
 
 use skiff_core::{Index, NodeId, Raft, Run};
@@ -29,7 +32,7 @@ use skiff_transport::{FeedChunk, FeedFetch, FeedProfile};
 
 use self::{
     copy::FeedCopy, history_size::HistorySize, log_size::LogSize, release::Release,
-    server::FeedServer,
+    salvage::Salvage, server::FeedServer,
 };
 use super::Member;
 use crate::{
@@ -88,6 +91,7 @@ pub(crate) struct Retention {
     exceeded_before: Index,
     release: Release,
     copy: FeedCopy,
+    salvage: Salvage,
     server: FeedServer,
 }
 
@@ -181,6 +185,8 @@ impl Retention {
     /// The holds are replicated state, so they are incomplete while the node replays its log or
     /// restores a snapshot. During that time the node assumes that an unknown hold may exist.
     pub(crate) fn update(&mut self, member: &mut Member, cx: &mut Context) {
+        // This comes first, because a chunk counts as held only once the log starts after the hold.
+        self.salvage.compact(&self.copy, &mut member.raft);
         let applied = member.applied();
         let base = member.raft.base().index;
         self.release.update(member, cx);
@@ -214,6 +220,7 @@ impl Retention {
 
         let raft = &mut member.raft;
         raft.hold_log(self.kept);
+        self.salvage.start_read(&self.copy, raft, cx);
         let is_listing = self.copy.is_listing();
         let has_holds = self.awaits_holds || self.ours(cx).next().is_some();
         promotion::restrict(has_holds, is_listing, raft, cx);
@@ -246,6 +253,7 @@ impl Retention {
     pub(crate) fn next_task(&mut self) -> Option<FeedTask> {
         self.copy
             .next_task()
+            .or_else(|| self.salvage.next_task())
             .or_else(|| self.server.next_task())
             .or_else(|| self.history.next_task())
     }
@@ -257,6 +265,9 @@ impl Retention {
             FeedResult::Stored(chunk) => self.copy.stored(chunk, cx),
             FeedResult::Removed => self.copy.removed(),
             FeedResult::HistoryMeasured(segments) => self.history.measured(segments),
+            FeedResult::Read { peer, chunk } if peer == cx.local.id() => {
+                self.salvage.read(chunk, self.base, &mut self.copy, cx);
+            }
             FeedResult::Read { peer, chunk } => self.server.read(peer, chunk, cx),
         }
     }

@@ -7,8 +7,9 @@
 //! 2. Until then it compacts nothing, because any old entry may help a restart or a recovery.
 //! 3. Until then its [status](RescueStatus) says that a restart may lose data.
 //!
-//! Two findings have a further consequence. A corrupt entry is compacted once a snapshot covers it.
-//! And no stub is stored while the state machine's files are displaced, since a stub stands for them.
+//! Two findings have a further consequence. A corrupt entry is compacted once a snapshot covers it,
+//! and the held feed before it is saved. And no stub is stored while the state machine's files are
+//! displaced, since a stub stands for them.
 //!
 //! For example, entry 8 is corrupt and entry 22 is applied. The node stores a snapshot at 22 and
 //! compacts its log up to 8. A follower that needs entry 8 now gets the snapshot.

@@ -1,5 +1,6 @@
-//! A node never compacts its log past a feed hold that it has applied, even before a restart. While
-//! there is a hold, a leader promotes no learner that has not reported a complete copy.
+//! A node never compacts its log past a feed hold that it has applied, even before a restart, unless
+//! it has saved those entries as chunks. While there is a hold, a leader promotes no learner that has
+//! not reported a complete copy.
 //!
 //! A *feed hold* is a replicated request by a consumer of the change feed to keep the entries after
 //! an index. A learner that starts from a snapshot lacks those entries, and copies them from a
@@ -43,7 +44,7 @@ pub(crate) enum DiskHistory {
     Sound,
     /// The node also follows the holds of entries that only its peers have.
     MayHaveBeenFull,
-    /// The log may have lost a hold's entry, or have been compacted past an unreadable one.
+    /// The log may have lost a hold's entry.
     MayBeCorrupt,
 }
 
@@ -133,8 +134,15 @@ impl Holds {
         *highest = applied.max(*highest);
     }
 
-    /// Checks a node's compaction after an event.
-    pub(crate) fn observe(&mut self, raft: &Raft, applied: Index, disk: DiskHistory) -> Verdict {
+    /// Checks a node's compaction after an event. `has_feed_after` tells whether the node's chunks and
+    /// log together have every entry after an index.
+    pub(crate) fn observe(
+        &mut self,
+        raft: &Raft,
+        applied: Index,
+        disk: DiskHistory,
+        has_feed_after: impl Fn(Index) -> bool,
+    ) -> Verdict {
         let before_crash = self.crashed.remove(&raft.id()).unwrap_or_default();
         if self.lowest.is_empty() {
             return Ok(());
@@ -155,6 +163,7 @@ impl Holds {
         let may_be_full = disk == DiskHistory::MayHaveBeenFull;
         let last = if may_be_full { NONE } else { node.applied.max(before_crash) };
         let hold = self.lowest.range(from..=last).fold(first, |most, (_, hold)| most.max(*hold));
-        must(base <= hold, || format!("the log was compacted to {base}, past a hold at {hold}"))
+        let is_kept = base <= hold || has_feed_after(hold.max(base_before));
+        must(is_kept, || format!("the log was compacted to {base}, past a hold at {hold}"))
     }
 }

@@ -707,6 +707,9 @@ mutants! {
     /// A corrupt entry stays in the log, although a snapshot covers it.
     CorruptEntryKept("corrupt-entry-kept", Scenario("data-faults"), "rescue", "",
         "A follower that needs the entry never catches up."),
+    /// The held entries before a corrupt one are compacted with it.
+    HeldFeedNotSalvaged("held-feed-not-salvaged", Scenario("data-faults"), "holds", "",
+        "A sole node loses intact items with a corrupt one."),
     /// A node with a stub starts without its state machine's data.
     LostStateIgnored("lost-state-ignored", Script("refetch"), "snapshots", "",
         "The state machine is restored from a snapshot without content."),

@@ -319,11 +319,16 @@ fn isolated_sleeper(mut draft: Draft) -> Draft {
 }
 
 /// Reports of a data fault arrive while stubs are frequent, and while a follower falls behind. Every
-/// second seed keeps a long trailing window, so that only a corrupt entry causes a compaction.
+/// second seed keeps a long trailing window, so that only a corrupt entry causes a compaction. Half of
+/// the seeds have a feed hold.
 fn data_faults(mut draft: Draft) -> Draft {
     let keep_entries = if draft.random.bool() { 0 } else { 10_000 };
     // A node keeps a full snapshot for 12 s. Only then could it replace that with a stub.
     draft.plan.nanos = 16 * SECOND;
+    if draft.random.bool() {
+        let hold = Action::HoldFeed { receiver: LEADER, consumer: 0, lag: Some(0) };
+        draft.plan.add(START - 200 * MS, hold);
+    }
     compacting_often(draft, keep_entries)
         .with(Feature::SnapshotsOnDemand)
         .with(Feature::DataFaults)

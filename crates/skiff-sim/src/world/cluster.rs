@@ -150,7 +150,7 @@ impl<'w> Cluster<'w> {
             cx.checkers.strict("log_time", verdict)?;
         }
         let instance = replica.identity().instance.unwrap_or_default();
-        let disk = if cx.plan.mode != Mode::Crash || node.may_have_found_corruption() {
+        let disk = if cx.plan.mode != Mode::Crash {
             DiskHistory::MayBeCorrupt
         } else if node.may_have_been_full() {
             DiskHistory::MayHaveBeenFull
@@ -158,7 +158,8 @@ impl<'w> Cluster<'w> {
             DiskHistory::Sound
         };
         let applied = node.applied().unwrap_or_default();
-        let verdict = cx.checkers.holds.observe(raft, applied, disk);
+        let verdict =
+            cx.checkers.holds.observe(raft, applied, disk, |hold| node.has_feed_after(hold));
         cx.checkers.strict("holds", verdict)?;
         let verdict = cx.checkers.holds.promotes(raft, node.applied().unwrap_or_default());
         cx.checkers.strict("holds", verdict)?;

@@ -84,8 +84,6 @@ pub(crate) struct History {
     pub(crate) is_retired: bool,
     /// Whether a measurement has ever shown its disk as full, although no write would have failed.
     was_reported_full: bool,
-    /// Whether its disk was ever made to fail reads.
-    had_read_errors: bool,
     /// Whether its files were ever reported as deleted.
     pub(crate) was_detached: bool,
     /// When it last had state that it had to save with a snapshot at once, by its own clock.
@@ -207,16 +205,6 @@ impl Node {
     /// Whether the node may ever have found its disk full.
     pub(crate) const fn may_have_been_full(&self) -> bool {
         self.disk.may_fail() || self.history.was_reported_full
-    }
-
-    pub(crate) fn fail_reads(&mut self, count: u64) {
-        self.history.had_read_errors = true;
-        self.disk.failing().fail_reads(count);
-    }
-
-    /// Whether it may have taken an entry for corrupt, as it must after two failed reads.
-    pub(crate) const fn may_have_found_corruption(&self) -> bool {
-        self.history.had_read_errors && self.history.rescuing_at.is_some()
     }
 
     pub(crate) fn is_leader(&self) -> bool {

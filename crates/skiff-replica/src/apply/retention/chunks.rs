@@ -55,7 +55,9 @@ impl Chunks {
     /// The lowest index from which the chunks have everything before `end`.
     pub(super) fn start_of_run_before(&self, end: Index) -> Index {
         let mut start = end;
-        while let Some(chunk) = self.0.get(&start.prev()).filter(|chunk| chunk.first < start) {
+        while let Some(chunk) = self.ending_from(start.prev()).next()
+            && chunk.first < start
+        {
             start = chunk.first;
         }
         start

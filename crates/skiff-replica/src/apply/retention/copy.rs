@@ -93,6 +93,11 @@ impl FeedCopy {
         matches!(self.store, Store::Listing | Store::ListFailed)
     }
 
+    /// Whether the store can never keep a chunk.
+    pub(super) const fn is_unusable(&self) -> bool {
+        matches!(self.store, Store::Unusable)
+    }
+
     pub(super) const fn expected_from(&self) -> Option<Index> {
         self.expected_from
     }
@@ -151,7 +156,7 @@ impl FeedCopy {
         let is_lost = offers.is_empty() && knows_sources(member, cx) && !awaits_profile;
         self.expected_from = (!is_stalled && !is_lost).then_some(range.first);
 
-        if !offers.is_empty() && self.may_request(cx) {
+        if !offers.is_empty() && self.request.is_none() && self.may_store(cx) {
             let Offer { peer, range } = offers[self.timeouts % offers.len()];
             let until = now.after(request_timeout(self.doublings, cx));
             self.request = Some(Request { peer, range, sent_at: now, until });
@@ -191,7 +196,14 @@ impl FeedCopy {
             let delay = if is_early { timeouts.election } else { timeouts.snapshot_retry };
             let until = cx.local.now.after(delay);
             self.refusals.push(Refusal { peer, index: chunk.first, until });
-        } else if !self.has_space(chunk.content.len(), cx) {
+        } else {
+            self.store(chunk, cx);
+        }
+    }
+
+    /// Has a chunk stored, if that is possible now.
+    pub(super) fn store(&mut self, chunk: FeedChunk, cx: &Context) {
+        if !self.has_space(chunk.content.len(), cx) {
             // The attempt to write it would fill the disk.
             self.retry_at = cx.local.now.after(cx.local.timeouts.snapshot_retry);
         } else if self.store == Store::Idle {
@@ -265,7 +277,7 @@ impl FeedCopy {
             if first > base {
                 break;
             }
-            let last = self.chunks.next_start(first).map_or(base, Index::prev);
+            let last = self.chunks.next_start(first).map_or(base, |start| start.prev().min(base));
             ranges.push(FeedFetch { first, last });
         }
         ranges
@@ -305,11 +317,9 @@ impl FeedCopy {
         fits && cx.space().fits_run(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    fn may_request(&self, cx: &Context) -> bool {
-        self.has_space(0, cx)
-            && self.store == Store::Idle
-            && self.request.is_none()
-            && self.retry_at <= cx.local.now
+    /// Whether a further chunk could be stored now.
+    pub(super) fn may_store(&self, cx: &Context) -> bool {
+        self.has_space(0, cx) && self.store == Store::Idle && self.retry_at <= cx.local.now
     }
 }
 

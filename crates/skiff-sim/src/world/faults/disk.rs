@@ -40,7 +40,9 @@ pub(super) fn inject(
         Action::Fault(Fault::FailWrite { who, nth }) => {
             cluster.target(who).0.disk.failing().fail_write(nth)
         }
-        Action::Fault(Fault::FailReads { who, count }) => cluster.target(who).0.fail_reads(count),
+        Action::Fault(Fault::FailReads { who, count }) => {
+            cluster.target(who).0.disk.failing().fail_reads(count)
+        }
         Action::Fault(Fault::Lie { who, lie, place }) => {
             start_lying(cluster, cluster.find(who), lie, place)
         }
