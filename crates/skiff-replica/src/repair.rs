@@ -412,9 +412,10 @@ impl Repair {
             return Some(Next::Finish);
         }
         // The entries after the snapshot may have been acknowledged, so they stay. Compaction
-        // removes the gaps before them.
+        // removes the gaps before them, and no more, because a feed hold may need the rest.
         let hard_state = self.stored.log.hard_state;
-        let compact_to = Some(position);
+        let gaps_end = self.stored.log.holes.last().map(|gap| gap.last);
+        let compact_to = Some(gaps_end.filter(|end| end.index < position.index).unwrap_or(position));
         self.pending = None;
         self.submit(
             Job::Write(Write { id: COMPACTION, hard_state, compact_to, ..Write::default() }),

@@ -216,7 +216,7 @@ impl Requests {
         self.deadline_of(token).unwrap_or(now).since(now)
     }
 
-    /// Whether the request was not queued before. An admitted request is never refused as overload.
+    /// Whether the request was not queued before.
     pub(crate) fn is_new(&self, token: Token) -> bool {
         matches!(self.stage(token), Some(Stage::New))
     }

@@ -202,10 +202,12 @@ async fn read_for_peer(mut reader: FeedReader, fetch: FeedFetch) -> Option<FeedC
                 chunk.commands.push_back(copied);
                 reader.consume(at.index);
             }
-            // A stop or a read error does not show that the entry is missing, so the peer must not
+            // A stop or an I/O error does not show that the entry is missing, so the peer must not
             // get a refusal.
             Err(Halt::Stopped) if reader.passed() < fetch.first => return None,
-            Err(Halt::Failed(FeedError::Store(error))) if reader.passed() < fetch.first => {
+            Err(Halt::Failed(FeedError::Store(error)))
+                if reader.passed() < fetch.first && !error.is_damage() =>
+            {
                 warn!(target: "skiff::feed", %error, "cannot read a held feed to copy it");
                 return None;
             }

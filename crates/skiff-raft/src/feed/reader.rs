@@ -178,7 +178,9 @@ impl Reader {
                 if let Some(item) = self.item(entry.clone()).await? {
                     return Ok(item);
                 }
-                self.pass(self.passed.next());
+                if !self.entries.is_empty() {
+                    self.pass(self.passed.next());
+                }
             }
             // Before waiting for more, let the consumer store the position after the entries that
             // had no command.
@@ -314,7 +316,8 @@ impl Reader {
         Ok(true)
     }
 
-    /// The item for an entry, unless the entry executed no command.
+    /// The item for an entry, unless the entry executed no command. Empties the buffer instead if the
+    /// entry must be located again.
     async fn item(&mut self, entry: Entry) -> Result<Option<FeedItem<Bytes>>, Halt> {
         let at = self.log.context_of(entry.position(), entry.time);
         let (command, may_be_retry) = match entry.payload {
@@ -335,6 +338,11 @@ impl Reader {
         let emitted = match &self.window.segment {
             Some(segment) if segment.empty_since(at.index).is_some() => return Ok(None),
             Some(segment) => Some(segment.emitted(at.index)),
+            // The entry was compacted with its history since it was read, but a chunk may have it.
+            None if self.is_strict() && at.index < self.log.history.bounds().first => {
+                self.entries.clear();
+                return Ok(None);
+            }
             // The history is lost. Delivering a possible retry could duplicate a command. Any other
             // command only lacks its items, which a feed that tolerates gaps accepts.
             None if may_be_retry || self.is_strict() => {

@@ -93,6 +93,10 @@ impl FeedCopy {
         matches!(self.store, Store::Listing | Store::ListFailed)
     }
 
+    pub(super) const fn is_writing(&self) -> bool {
+        matches!(self.store, Store::Writing)
+    }
+
     /// Whether the store can never keep a chunk.
     pub(super) const fn is_unusable(&self) -> bool {
         matches!(self.store, Store::Unusable)

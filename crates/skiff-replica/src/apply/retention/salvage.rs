@@ -10,7 +10,7 @@
 //!
 //! Without space for a chunk, the node keeps its log until there is space or the hold has advanced.
 
-use skiff_core::{Index, Raft};
+use skiff_core::{Index, Instant, Raft};
 use skiff_transport::{FeedChunk, FeedFetch};
 
 use super::{FeedTask, copy::FeedCopy};
@@ -19,12 +19,17 @@ use crate::context::Context;
 /// After this many failed reads in a row, each further failure skips one entry more. A corrupt file
 /// can have millions of entries, and at most a sixteenth as many readable ones are skipped with them.
 const FAILURES_PER_STEP: u64 = 16;
+/// An I/O error may pass, so it counts as corruption only after this many delayed attempts.
+const RETRIES_MAX: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Salvage {
     task: Option<FeedTask>,
-    /// The first entry of the read in flight.
-    reading: Option<Index>,
+    reading: Option<FeedFetch>,
+    /// No read starts before this time.
+    retry_at: Instant,
+    /// The reads in a row that have failed with an I/O error.
+    errors: u32,
     unreadable: Unreadable,
 }
 
@@ -36,14 +41,14 @@ struct Unreadable {
 }
 
 impl Unreadable {
-    /// Records a failed read that started at `first`.
-    fn extend(&mut self, first: Index) {
+    /// Records that a read has failed at its first entry.
+    fn extend(&mut self, FeedFetch { first, last }: FeedFetch) {
         if first != self.last.next() {
             self.count = 0;
         }
         let step = 1 + self.count / FAILURES_PER_STEP;
         self.count += step;
-        self.last = Index(first.0.saturating_add(step - 1));
+        self.last = Index(first.0.saturating_add(step - 1)).min(last);
     }
 }
 
@@ -71,14 +76,16 @@ impl Salvage {
         let Some(corrupt) = raft.held_corruption() else { return };
         let first = raft.base().index.next();
         let is_saved = copy.chunks().first_missing(first) > first;
-        if self.reading.is_some() || is_saved || !copy.may_store(cx) {
+        // A node without space reads too, because an unreadable entry needs none.
+        if self.reading.is_some() || is_saved || copy.is_writing() || cx.local.now < self.retry_at {
             return;
         }
         // A crash can leave a chunk whose entries are still in the log.
         let next_chunk = copy.chunks().next_start(first);
         let last = next_chunk.map_or(corrupt, |start| start.prev().min(corrupt));
-        self.reading = Some(first);
-        self.task = Some(FeedTask::Read { peer: cx.local.id(), fetch: FeedFetch { first, last } });
+        let fetch = FeedFetch { first, last };
+        self.reading = Some(fetch);
+        self.task = Some(FeedTask::Read { peer: cx.local.id(), fetch });
     }
 
     /// Handles the result of that read. `base` is the log's base now.
@@ -90,11 +97,26 @@ impl Salvage {
         cx: &Context,
     ) {
         // Once the log has lost these entries, the copy may be fetching them from a peer.
-        let Some(first) = self.reading.take().filter(|first| *first > base) else { return };
-        match chunk {
-            Some(chunk) if chunk.is_busy() => {}
-            Some(chunk) if !chunk.is_refusal() => copy.store(chunk, cx),
-            _ => self.unreadable.extend(first),
+        let Some(fetch) = self.reading.take().filter(|fetch| fetch.first > base) else { return };
+        let later = cx.local.now.after(cx.local.timeouts.snapshot_retry);
+        let Some(chunk) = chunk else {
+            self.errors = self.errors.saturating_add(1);
+            self.retry_at = later;
+            if self.errors > RETRIES_MAX {
+                self.unreadable.extend(fetch);
+            }
+            return;
+        };
+        if chunk.is_busy() {
+            return;
+        }
+        self.errors = 0;
+        if chunk.is_refusal() {
+            self.unreadable.extend(fetch);
+        } else if copy.may_store(cx) {
+            copy.store(chunk, cx);
+        } else {
+            self.retry_at = later;
         }
     }
 }
@@ -102,6 +124,24 @@ impl Salvage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::context;
+
+    const fn from(first: Index) -> FeedFetch {
+        FeedFetch { first, last: Index(u64::MAX) }
+    }
+
+    #[test]
+    fn an_io_error_skips_an_entry_only_after_delayed_retries() {
+        let cx = &context();
+        let mut salvage = Salvage::default();
+        for attempt in 0..=RETRIES_MAX {
+            assert_eq!(salvage.unreadable.last, Index::ZERO, "attempt {attempt}");
+            salvage.reading = Some(from(Index(5)));
+            salvage.read(None, Index(4), &mut FeedCopy::default(), cx);
+            assert!(salvage.retry_at > cx.local.now);
+        }
+        assert_eq!(salvage.unreadable.last, Index(5));
+    }
 
     #[test]
     fn a_long_unreadable_run_takes_few_reads_and_few_readable_entries() {
@@ -109,14 +149,14 @@ mod tests {
             let mut unreadable = Unreadable::default();
             let mut reads = 0;
             while unreadable.last.0 < length {
-                unreadable.extend(unreadable.last.next());
+                unreadable.extend(from(unreadable.last.next()));
                 reads += 1;
             }
             assert!(reads < 250, "{reads} reads for {length} entries");
             assert!(unreadable.last.0 - length <= (length - 1) / 16, "{unreadable:?}");
 
             let elsewhere = Index(unreadable.last.0 + 2);
-            unreadable.extend(elsewhere);
+            unreadable.extend(from(elsewhere));
             assert_eq!(unreadable.last, elsewhere);
         }
     }
