@@ -163,6 +163,15 @@ Example:
   skiff outcome 1204/t7 --instance 9f86d081")]
     Outcome(admin::Outcome),
 
+    /// Move or release a feed hold of a service
+    ///
+    /// `skiff status --json` lists the holds under `feed_holds`.
+    #[command(subcommand)]
+    #[command(after_help = "\
+Example, to let a stuck relay skip the items up to index 1204:
+  skiff hold move outbox 1204")]
+    Hold(crate::commands::hold::Hold),
+
     /// Run three nodes, kill the leader repeatedly under load, and verify that no write is lost
     Demo(demo::Demo),
 

@@ -7,6 +7,7 @@ pub(crate) mod cert;
 pub(crate) mod completions;
 pub(crate) mod demo;
 pub(crate) mod doctor;
+pub(crate) mod hold;
 pub(crate) mod hosts;
 pub(crate) mod init;
 pub(crate) mod keys;

@@ -112,6 +112,7 @@ fn run() -> Result<(), Failure> {
         Command::Manpages(args) => manpages::run(&args, Cli::command()),
         Command::Cas(args) => block_on_command(keys::cas(args)),
         Command::Transfer(args) => block_on_command(admin::transfer(args)),
+        Command::Hold(args) => block_on_command(commands::hold::run(args)),
         Command::Compare(args) => block_on_command(admin::compare(args)),
         Command::Outcome(args) => block_on_command(admin::outcome(args)),
         Command::Demo(args) => block_on_command(demo::run(args)),

@@ -49,7 +49,7 @@ impl Drop for ReloadRequests {
 
 /// Installs handlers for Ctrl-C and SIGTERM. The future completes when either arrives.
 pub(crate) fn shutdown_requested() -> Result<impl Future<Output = ()>, Failure> {
-    Ok(platform::shutdown_signal()?)
+    Ok(skiff::internal::shutdown_signal()?)
 }
 
 /// Like [`shutdown_requested`], for a command that also cleans up when its terminal is closed.

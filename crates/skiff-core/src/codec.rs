@@ -34,7 +34,7 @@ const PROMOTIONS: u32 = 1;
 const LEVELS: u32 = 2;
 
 /// A payload could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[error("malformed {what}")]
 pub struct Malformed {
     /// The part that is malformed.
@@ -210,3 +210,5 @@ fn take_promotions(mut from: &[u8]) -> Option<BTreeMap<NodeId, Option<NodeId>>> 
     }
     from.is_empty().then_some(wishes)
 }
+
+crate::debug_as_display!(Malformed);

@@ -136,7 +136,7 @@ impl Reject {
 }
 
 /// The reason a leadership transfer failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum TransferFailure {
     /// The target is not a member.
@@ -281,4 +281,20 @@ pub enum LoadError {
     /// The read failed.
     #[error("the log store could not read the entry")]
     Failed,
+}
+
+crate::debug_as_display!(TransferFailure);
+
+/// Makes the `Debug` of an error its message. `main` and `unwrap` print `Debug`, and a derived one would
+/// hide the remedy.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! debug_as_display {
+    ($($error:ty),*) => {$(
+        impl ::core::fmt::Debug for $error {
+            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+                ::core::fmt::Display::fmt(self, f)
+            }
+        }
+    )*};
 }

@@ -49,7 +49,7 @@ use crate::{
         pre_candidate::PreCandidate,
     },
     run::Run,
-    types::{HardState, Index, Instant, LoadId, LogTime, NodeId, Term, Token, WriteId},
+    types::{HardState, Index, Instant, LoadId, LogTime, NodeId, Position, Term, Token, WriteId},
 };
 
 /// One node of a Raft cluster, without I/O.
@@ -175,6 +175,16 @@ impl Raft {
             return self.reject_stopped(&input);
         }
         self.advance(now, |raft| raft.dispatch(input));
+    }
+
+    /// Commits the log up to a position that this node has applied before a restart, without waiting
+    /// for a leader. Returns `false`, and does nothing, if the log lacks that position.
+    pub fn commit_applied(&mut self, now: Instant, position: Position) -> bool {
+        let is_known = self.local.log.contains(position) && self.stopped.is_none();
+        if is_known {
+            self.advance(now, |raft| raft.local.log.commit(position.index));
+        }
+        is_known
     }
 
     /// Like one [`Input::Propose`] for each of `commands`, with the tokens from `first` on. Takes

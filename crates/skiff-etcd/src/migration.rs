@@ -41,7 +41,7 @@ const AUTH_REVISION: &[u8] = b"authRevision";
 const HASH_BYTES: u64 = 32;
 
 /// Why an etcd snapshot cannot be imported.
-#[derive(Debug, Error)]
+#[derive(Error)]
 #[non_exhaustive]
 pub enum ImportError {
     /// The file is truncated or corrupt, or is the database of another program.
@@ -97,3 +97,5 @@ fn revision_key(revision: i64, number: u64, is_delete: bool) -> Vec<u8> {
     let suffix: &[u8] = if is_delete { b"t" } else { b"" };
     [&revision.to_be_bytes()[..], b"_", &number.to_be_bytes(), suffix].concat()
 }
+
+skiff::internal::debug_as_display!(ImportError);

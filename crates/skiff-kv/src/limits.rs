@@ -10,7 +10,7 @@ pub const MAX_KEY_BYTES: usize = 1024;
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 
 /// The reason why a command was rejected as invalid. The command had no effect on any node.
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
     /// The key is empty.
@@ -49,3 +49,5 @@ pub(crate) fn check_value(value: &Bytes) -> Result<(), Refusal> {
     }
     Ok(())
 }
+
+skiff::internal::debug_as_display!(Refusal);

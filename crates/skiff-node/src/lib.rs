@@ -1,6 +1,7 @@
 //! The native addon of the Node.js package `skiff-raft`, whose JavaScript is in `bindings/node`.
 
 pub mod address;
+pub mod environment;
 mod native;
 mod original;
 

@@ -17,6 +17,7 @@ mod parts;
 mod profile;
 mod recovery;
 mod refusal;
+mod relay;
 mod remedies;
 mod request;
 mod screen;
@@ -175,6 +176,10 @@ pub struct NativeOptions {
     pub max_queue_bytes: Option<i64>,
     /// The idle time after which a session expires.
     pub session_timeout: Option<f64>,
+    /// The most open sessions and keys.
+    pub max_sessions: Option<i64>,
+    /// The bytes of responses that sessions and keys may record.
+    pub max_session_bytes: Option<i64>,
     /// The timeout for membership changes and snapshots.
     pub change_timeout: Option<f64>,
     /// The lowest level that the logger gets, if there is a logger.
@@ -258,6 +263,14 @@ impl Native {
     #[napi]
     pub fn command(&self, token: u32, command: String, timeout: f64) {
         let request = Request::Command(Json(command.into()), span(timeout));
+        self.unsent.borrow_mut().push(Submitted { token: Some(token), request });
+    }
+
+    /// Like [`command`](Self::command), for a command that is retried and executes once.
+    #[napi]
+    pub fn command_once(&self, token: u32, command: String, timeout: f64, key: Option<String>) {
+        let command = Json(command.into());
+        let request = Request::CommandOnce { command, key, timeout: span(timeout) };
         self.unsent.borrow_mut().push(Submitted { token: Some(token), request });
     }
 
@@ -427,6 +440,12 @@ fn builder<P: Profile>(options: NativeOptions, link: &Arc<Link>) -> Builder<Mach
     }
     if let Some(timeout) = options.session_timeout {
         builder = builder.session_timeout(span(timeout));
+    }
+    if let Some(count) = options.max_sessions {
+        builder = builder.max_sessions(count.unsigned_abs());
+    }
+    if let Some(bytes) = options.max_session_bytes {
+        builder = builder.max_session_bytes(bytes.unsigned_abs());
     }
     if let Some(timeout) = options.change_timeout {
         builder = builder.change_timeout(span(timeout));

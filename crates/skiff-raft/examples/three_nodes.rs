@@ -26,5 +26,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = node.forward_commands(true).start().await?;
     node.replayed().await?;
     println!("agreed: {}", node.command(1).await?);
-    Ok(node.stopped().await?)
+    node.run(async { Ok(()) }).await
 }

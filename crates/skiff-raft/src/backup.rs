@@ -25,7 +25,7 @@ use skiff_wal::{
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
-pub use self::restore::{Restore, RestoreError, Restored, restore, restore_from};
+pub use self::restore::{Restore, RestoreError, Restored, restore, restore_any, restore_from};
 pub(crate) use self::{
     publish::publish,
     restore::{check_machine_format, is_valid_name},
@@ -62,7 +62,7 @@ impl BackedUp {
 }
 
 /// Why a backup failed. The target path is unchanged.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// The target file exists.
@@ -238,3 +238,5 @@ pub(crate) fn invalid_response(what: &str) -> SnapshotError {
         message: format!("invalid backup response from the node: {what}"),
     }
 }
+
+skiff_replica::core::debug_as_display!(BackupError);

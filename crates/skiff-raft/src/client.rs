@@ -13,8 +13,8 @@ mod instances;
 mod link;
 pub(crate) mod moves;
 mod newest;
-mod pool;
 mod retry;
+mod sessions;
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -30,10 +30,17 @@ use self::{
     cluster::Cluster,
     commands::Command,
     link::Attempt,
-    pool::Pool,
     retry::{Policy, Route},
+    sessions::CommandRoute,
 };
-use crate::{clock::FOREVER, error::StartError, response::decode_response};
+use crate::{
+    IntoCommand,
+    clock::FOREVER,
+    error::StartError,
+    key::keyed,
+    response::decode_response,
+    session_pool::{Pool, SessionRoute},
+};
 
 /// A client of a cluster with state machine `M`. Cheap to clone.
 ///
@@ -158,7 +165,7 @@ impl<M> Client<M> {
     pub async fn end_sessions(&self) {
         if let Some(sessions) = &self.sessions {
             let deadline = Instant::now() + self.timeout;
-            sessions.end(self.target(deadline).await, deadline).await;
+            self.target(deadline).await.end_sessions(sessions, deadline).await;
         }
     }
 
@@ -179,21 +186,22 @@ impl<M: StateMachine> Client<M> {
     /// As [`Node::command`](crate::Node::command). The outcome is unknown if the connection breaks
     /// or the timeout expires after the command was sent. Fails at once if every address is invalid
     /// or belongs to another cluster.
-    pub async fn command(
+    pub async fn command<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
     ) -> Result<M::Response, CommandError> {
-        let command = Command::of::<M>(&command.into())?;
+        let command = Command::of::<M>(&command.into_command()?)?;
         let deadline = Instant::now() + self.timeout;
         let cluster = self.target(deadline).await;
         let response = match &self.sessions {
             Some(sessions) => {
-                let result = sessions.command(cluster, &command, deadline).await;
+                let route = CommandRoute { cluster, command: &command };
+                let result = sessions.command(&route, &command.bytes, deadline).await;
                 cluster.or_without_session(result, &command, deadline).await
             }
             None => cluster.command(&command, deadline).await,
         };
-        decode_response::<M>(&response?)
+        decode_response::<M>(&response.map_err(|error| cluster.explain(error))?)
     }
 
     /// Like [`command`](Self::command), but retries until the deadline and still executes once. The
@@ -206,15 +214,36 @@ impl<M: StateMachine> Client<M> {
     /// As [`command`](Self::command). The outcome is unknown only after a timeout, or if a command
     /// that [frees space](StateMachine::frees_space) had to be sent without a session because the
     /// leader's disk is full.
-    pub async fn command_once(
+    pub async fn command_once<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
     ) -> Result<M::Response, CommandError> {
-        let command = Command::of::<M>(&command.into())?;
+        let command = Command::of::<M>(&command.into_command()?)?;
         let deadline = Instant::now() + self.timeout;
         let cluster = self.target(deadline).await;
         let result = cluster.single(&command, deadline).await;
-        decode_response::<M>(&cluster.or_without_session(result, &command, deadline).await?)
+        let result = cluster.or_without_session(result, &command, deadline).await;
+        decode_response::<M>(&result.map_err(|error| cluster.explain(error))?)
+    }
+
+    /// Executes a command once for each key, like [`Node::command_with_key`](crate::Node::command_with_key).
+    ///
+    /// # Errors
+    ///
+    /// As that method.
+    pub async fn command_with_key<By>(
+        &self,
+        command: impl IntoCommand<M::Command, By>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<M::Response, CommandError> {
+        let command = command.into_command()?;
+        let fingerprint = command.fingerprint();
+        let command = Command::of::<M>(&command)?;
+        let ask = keyed(key.as_ref(), fingerprint, command.bytes.clone())?;
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        let result = CommandRoute { cluster, command: &command }.send(ask, deadline).await;
+        decode_response::<M>(&result.map_err(|error| cluster.explain(error))?)
     }
 
     /// Sends a query to the presumed leader's state machine. A follower answers it too.
@@ -263,7 +292,10 @@ impl<M: StateMachine> Client<M> {
             ))
             | Attempt::NotSent
             | Attempt::Lost
-            | Attempt::TimedOut => Err(ReadError::Timeout),
+            | Attempt::TimedOut => match cluster.why_unreachable() {
+                Some(reason) => Err(ReadError::Unreachable { reason }),
+                None => Err(ReadError::Timeout),
+            },
             Attempt::Answered(answer) => {
                 M::Answer::decode(&answer?).map_err(|error| undecodable("decode its answer", error))
             }

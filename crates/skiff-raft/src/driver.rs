@@ -398,6 +398,15 @@ impl Driver {
         self.run_jobs();
         let span = node_span(&self.replica);
         let last = self.replica.take_final_state();
+        if let Some(position) = last.as_ref().and_then(|state| state.stopped_at) {
+            self.on_disk(move |log| {
+                if let Err(error) = log.set_stopped_at(position) {
+                    let effect = "after the restart, local reads will wait for a leader";
+                    tracing::warn!(%error, "cannot record the applied index: {effect}");
+                }
+                None
+            });
+        }
         let last = last.map(|state| FinalSnapshot::new(*state, &self.storage, span.clone()));
         let machine = self.machine.close(self.now, span, last);
         self.network.shutdown();
@@ -502,7 +511,7 @@ impl Driver {
         let was_stuck = self.leader_tasks.is_stuck();
         let has_changed = self.leader_tasks.update(&mut self.replica, self.now);
         if self.leader_tasks.is_stuck() != was_stuck {
-            self.telemetry.report("skiff-leader-tasks", self.leader_tasks.conditions());
+            self.telemetry.report("skiff-leader-tasks".to_owned(), self.leader_tasks.conditions());
             self.publish_status();
         }
         has_changed

@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::{condition::Condition, options::OptionsError};
 
 /// Why a node should receive no traffic now, from [`Node::readiness`](crate::Node::readiness).
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum ReadinessError {
     /// The node has this [unready](crate::Impact::Unready) condition.
@@ -23,7 +23,7 @@ pub enum ReadinessError {
 }
 
 /// Why a node failed to start.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// An option is invalid.
@@ -74,7 +74,7 @@ pub enum StartError {
 }
 
 /// Why a [`Host`](crate::Host) refused an operation. Except for `Store`, nothing was changed.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum HostError {
     /// The host stores no such group.
@@ -135,7 +135,7 @@ pub enum HostError {
 }
 
 /// Why a node stopped, or why a wait for it failed.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum NodeError {
     /// The node stopped because it could not continue safely.
@@ -157,6 +157,9 @@ pub enum NodeError {
         "the node did not stop within {0:?}: its disk or its state machine is still busy; stop it again to wait longer, or end the process"
     )]
     StopTimeout(std::time::Duration),
+    /// [`Node::run`](crate::Node::run) could not install its signal handlers.
+    #[error("cannot handle SIGTERM and Ctrl-C: {0}; raise the limit of open files")]
+    Signals(String),
     /// The node was stopped before the wait ended.
     #[error("the node stopped")]
     Stopped,
@@ -252,6 +255,8 @@ fn waits_for(waiting_for: &[String]) -> String {
     }
     format!("; waiting: {}", waiting_for.join("; "))
 }
+
+skiff_replica::core::debug_as_display!(ReadinessError, StartError, HostError, NodeError);
 
 #[cfg(test)]
 mod tests {

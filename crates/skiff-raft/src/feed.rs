@@ -50,7 +50,7 @@ pub(crate) mod history;
 mod holds;
 mod item;
 mod reader;
-mod relay;
+pub(crate) mod relay;
 
 use std::{fmt, marker::PhantomData, panic::catch_unwind, sync::Arc};
 

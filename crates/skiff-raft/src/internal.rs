@@ -1,10 +1,10 @@
 //! What Skiff's other crates share with this one. It has no stable API.
 
 pub use skiff_replica::{
-    Collection, DigestBuilder, DigestSource, Environment, FieldPath, HoldChange, Lineage,
+    Collection, DigestBuilder, DigestSource, Environment, FeedHold, FieldPath, HoldChange, Lineage,
     MembersOnly, RESTART_REJECTIONS, Refused, SessionAsk, SessionEntry, Sessions,
     StartError as ReplicaStartError, StateDigest, Step, ValueHash, check_machine,
-    fencing::has_jumped,
+    core::debug_as_display, fencing::has_jumped,
 };
 pub use skiff_wal::{
     backup::{BackupEncoder, BackupReader},
@@ -18,8 +18,11 @@ pub use crate::{
     client::moves::DrainedTargets,
     clock::jump_from,
     driver::{leader_calls::LeaderCall, network::HeldRequest},
+    environment::{NodeVariables, is_set, parse_switch},
+    feed::relay::pending_hold_of,
     interrupt::Interrupt,
     problem::{CertificateRole, Problem, UnreadyCause},
+    signal::shutdown_signal,
     space_wait::SpaceWait,
     telemetry::DURATION_BUCKETS,
 };

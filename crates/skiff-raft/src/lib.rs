@@ -15,8 +15,10 @@
 //!
 //! ## Start a cluster
 //!
-//! A [`Builder`] starts a [`Node`]. Give each node an address with [`listen`](Builder::listen), and
-//! a [`data_dir`](Builder::data_dir). The next step depends on the situation:
+//! A [`Builder`] starts a [`Node`]. A service takes its settings from the [environment](Builder::env),
+//! and calls [`Node::run`], which ends on SIGTERM. Otherwise give each node an address with
+//! [`listen`](Builder::listen), and a [`data_dir`](Builder::data_dir). The next step then depends on
+//! the situation:
 //!
 //! - **A new cluster whose members are known.** Start every node with the same
 //!   [`peers`](Builder::peers).
@@ -31,8 +33,8 @@
 //! suits tests. A deployment uses `init`, because a lost directory would otherwise become a second
 //! cluster.
 //!
-//! After the start, wait for [`Node::replayed`], which unlike [`Node::ready`] includes the replay
-//! of the log. To stop, call [`Node::stop`], which transfers leadership first. If a node stops by
+//! After the start, wait for [`Node::replayed`], or let a probe call [`Node::readiness`].
+//! To stop, call [`Node::stop`], which transfers leadership first. If a node stops by
 //! itself, [`Node::stopped`] returns the cause.
 //!
 //! To run many clusters in one process, start a [`Host`]. [`Host::supervise`] starts its groups,
@@ -49,7 +51,8 @@
 //! | Another timeout | [`Node::command_within`] |
 //! | The command's index, to read the write on another node | [`Node::command_indexed`] |
 //! | Many commands in flight, in order | [`Node::submit`] |
-//! | Retries that execute the command only once | [`Node::session`] |
+//! | Retries that execute the command only once, on any member | [`Node::command_once`] |
+//! | The same for the retries of your own callers | [`Node::command_with_key`] |
 //!
 //! A program outside the cluster uses [`Client::command`]. For safe retries, it uses
 //! [`Client::command_once`], or [`Client::exactly_once`] for many commands.
@@ -102,12 +105,15 @@ pub mod client;
 mod clock;
 mod condition;
 mod driver;
+mod environment;
 mod error;
 mod feed;
 mod host;
 #[doc(hidden)]
 pub mod internal;
 mod interrupt;
+mod into_command;
+mod key;
 mod node;
 mod options;
 mod placement;
@@ -115,6 +121,8 @@ mod problem;
 mod random;
 pub mod recover;
 mod response;
+mod session_pool;
+mod signal;
 mod space_wait;
 mod startup;
 mod status;
@@ -128,6 +136,7 @@ pub use condition::{Condition, Impact};
 pub use error::{HostError, NodeError, ReadinessError, StartError};
 pub use feed::{Changes, Cursor, Feed, FeedError, FeedItem};
 pub use host::{Host, HostBuilder, Supervisor};
+pub use into_command::IntoCommand;
 pub use node::{
     Builder, EndSignal, Events, Idle, IntoAddress, Leadership, Node, Session, Submitted, Watch,
 };
@@ -205,6 +214,7 @@ mod guides {
         Replacing: "replacing.md",
         Restore: "restore.md",
         Runtime: "runtime.md",
+        Services: "services.md",
         Skiff2014: "skiff-2014.md",
         StateMachines: "state-machines.md",
         Timers: "timers.md",

@@ -6,7 +6,9 @@ mod builder;
 mod events;
 mod leadership;
 mod membership;
+mod once;
 mod reads;
+mod run;
 mod session;
 mod submitted;
 
@@ -28,7 +30,7 @@ pub use self::{
     submitted::Submitted,
 };
 use crate::{
-    Condition, Consistency, Impact,
+    Condition, Consistency, Impact, IntoCommand,
     driver::{
         mailbox::{Message, Request},
         reply,
@@ -196,11 +198,11 @@ impl<M: Snapshots> Node<M> {
     ///
     /// [`CommandError::outcome`] tells whether the command may have taken effect. A follower
     /// returns [`CommandError::NotLeader`], unless it [forwards](crate::Builder::forward_commands)
-    /// commands.
+    /// commands. [`command_once`](Self::command_once) works on any member, and retries safely.
     #[doc(alias = "ENOTLEADER")]
-    pub async fn command(
+    pub async fn command<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
     ) -> Result<M::Response, CommandError> {
         self.command_within(command, self.shared.options.command_timeout).await
     }
@@ -210,12 +212,12 @@ impl<M: Snapshots> Node<M> {
     /// # Errors
     ///
     /// As [`command`](Self::command).
-    pub async fn command_within(
+    pub async fn command_within<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
         timeout: Duration,
     ) -> Result<M::Response, CommandError> {
-        let submitted = self.enqueue(command.into(), CommandMode::Plain, timeout)?;
+        let submitted = self.enqueue(command.into_command()?, CommandMode::Plain, timeout)?;
         submitted.await
     }
 
@@ -226,12 +228,15 @@ impl<M: Snapshots> Node<M> {
     ///
     /// As [`command`](Self::command).
     #[doc(alias = "read-your-writes")]
-    pub async fn command_indexed(
+    pub async fn command_indexed<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
     ) -> Result<(M::Response, Index), CommandError> {
-        let submitted =
-            self.enqueue(command.into(), CommandMode::Indexed, self.options().command_timeout)?;
+        let submitted = self.enqueue(
+            command.into_command()?,
+            CommandMode::Indexed,
+            self.options().command_timeout,
+        )?;
         submitted.indexed().await
     }
 
@@ -265,12 +270,12 @@ impl<M: Snapshots> Node<M> {
     /// # }
     /// ```
     #[doc(alias = "pipeline")]
-    pub fn submit(
+    pub fn submit<By>(
         &self,
-        command: impl Into<M::Command>,
+        command: impl IntoCommand<M::Command, By>,
     ) -> Result<Submitted<M::Response>, CommandError> {
         let timeout = self.shared.options.command_timeout;
-        let mut submitted = self.enqueue(command.into(), CommandMode::Ordered, timeout)?;
+        let mut submitted = self.enqueue(command.into_command()?, CommandMode::Ordered, timeout)?;
         submitted.0.detach();
         Ok(submitted)
     }
@@ -281,7 +286,16 @@ impl<M: Snapshots> Node<M> {
         mode: CommandMode,
         timeout: Duration,
     ) -> Result<Submitted<M::Response>, CommandError> {
-        let command = encode_command::<M>(command)?;
+        self.enqueue_encoded(encode_command::<M>(command)?, mode, timeout)
+    }
+
+    #[inline]
+    fn enqueue_encoded(
+        &self,
+        command: bytes::Bytes,
+        mode: CommandMode,
+        timeout: Duration,
+    ) -> Result<Submitted<M::Response>, CommandError> {
         let (reply, answer) = reply::channel();
         let put = self.shared.mailbox.command(command, mode, timeout, reply.erase());
         put.inspect_err(|error| self.shared.calls.refused(error.outcome()))?;
@@ -314,7 +328,7 @@ impl<M: Snapshots> Node<M> {
     /// Adds the application's conditions to the [status](Status::conditions), and so to the probes,
     /// the metrics and `skiff doctor`. They replace the earlier ones from the same `source`.
     pub fn report(&self, source: &'static str, conditions: Vec<Condition>) {
-        self.shared.mailbox.put(Message::Conditions(source, conditions));
+        self.shared.mailbox.put(Message::Conditions(source.to_owned(), conditions));
     }
 
     /// Sets when the node's own port serves only members. Internal; not a stable API.

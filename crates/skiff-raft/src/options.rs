@@ -76,9 +76,9 @@ pub struct Options {
     pub max_election_timeout: Duration,
     /// The timeout for commands and reads. Default: 3 s.
     pub command_timeout: Duration,
-    /// The idle time after which a session expires, in log time. Default: 1 hour.
+    /// The idle time after which a session expires, and the lifetime of a key, in log time. Default: 1 hour.
     pub session_timeout: Duration,
-    /// The maximum number of open sessions. The leader's value applies. Default: 65,536.
+    /// The maximum number of open sessions and keys. The leader's value applies. Default: 1,048,576.
     pub max_sessions: u64,
     /// The maximum size of cached session responses. The leader's value applies. Default: 64 MiB.
     pub max_session_bytes: u64,
@@ -191,7 +191,7 @@ impl Default for Options {
             max_election_timeout: Duration::from_millis(300),
             command_timeout: Duration::from_secs(3),
             session_timeout: Duration::from_secs(3600),
-            max_sessions: 65_536,
+            max_sessions: 1 << 20,
             max_session_bytes: 64 << 20,
             change_timeout: Duration::from_secs(30),
             backup_timeout: Duration::from_secs(3600),
@@ -251,7 +251,7 @@ impl Default for Options {
 }
 
 /// An invalid option.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OptionsError {
     /// The node's name is empty.
@@ -295,6 +295,15 @@ pub enum OptionsError {
         wanted: usize,
         /// The highest possible limit, in bytes.
         limit: usize,
+    },
+    /// An [environment variable](crate::Builder::env) is invalid or missing.
+    #[error("the environment variable {name}: {problem}")]
+    #[non_exhaustive]
+    Variable {
+        /// The variable's name.
+        name: String,
+        /// The problem and its remedy.
+        problem: String,
     },
     /// Two options are mutually exclusive.
     #[error("{0} and {1} cannot both be set")]
@@ -541,3 +550,5 @@ impl Options {
         Ok(())
     }
 }
+
+skiff_replica::core::debug_as_display!(OptionsError);

@@ -68,7 +68,7 @@ use crate::{
 const SALVAGED: &str = "aside-salvaged";
 
 /// Why a directory was not recovered or backed up. No error deletes an original file.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum RecoverError {
     /// The directory does not exist, or its node never was a member.
@@ -585,3 +585,5 @@ fn read(dir: &Path) -> Result<Survivor, RecoverError> {
     }
     Survivor::read(&disk)?.ok_or_else(|| RecoverError::NoData(dir.to_owned()))
 }
+
+skiff_replica::core::debug_as_display!(RecoverError);

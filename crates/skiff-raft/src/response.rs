@@ -22,8 +22,18 @@ pub(crate) fn merge_outcome(doubt: &mut Option<CommandError>, error: CommandErro
         (Outcome::NotApplied, Some(_)) if matches!(error, CommandError::SessionExpired { .. }) => {
             CommandError::SessionExpired { outcome: Outcome::Unknown }
         }
+        // The key belongs to another command, so the earlier attempts were refused too.
+        _ if error == CommandError::KeyReused => error,
         (Outcome::NotApplied, Some(doubt)) => doubt.clone(),
         _ => error,
+    }
+}
+
+/// The error of a command that was never sent, because a request that precedes it has failed.
+pub(crate) fn without_effect(error: CommandError) -> CommandError {
+    match error.outcome() {
+        Outcome::NotApplied => error,
+        _ => CommandError::Timeout { outcome: Outcome::NotApplied, position: None },
     }
 }
 

@@ -56,6 +56,7 @@ use crate::{
     placement::Placement,
     random::{random_u64, random_u128},
     recover::RecoverError,
+    session_pool::Pool,
     status::Status,
     telemetry::{EventBus, RequestCounters},
     threads::lock,
@@ -78,6 +79,8 @@ pub(crate) struct RunningNode {
     /// Counts the watches of the status.
     pub(crate) watches: Weak<()>,
     pub(crate) stopper: Stopper,
+    /// The idle sessions of `command_once`.
+    pub(crate) sessions: Arc<Pool>,
     /// The address of the listening socket, if the node has created its own TCP transport.
     pub(crate) bound: Option<SocketAddr>,
 }
@@ -181,9 +184,10 @@ impl Startup {
             Some(dir) => Provider::new(DiskPersistence::new(dir)),
             None => Provider::new(MemoryPersistence::new()),
         });
-        let Loaded { mut store, mut start, former_members, successor, .. } =
+        let Loaded { mut store, mut start, former_members, successor, stopped_at, .. } =
             self.open_store(provider.persistence, reservation.clone()).await?;
         settings.successor = successor;
+        settings.stopped_at = stopped_at;
         let options = self.options;
         let machine_type = self.machine.machine_type;
         // Open the state machine after the store. Until the directory is locked, its files may
@@ -378,6 +382,7 @@ struct Loaded {
     start: Start,
     /// The instance that has superseded this one.
     successor: Option<Successor>,
+    stopped_at: Option<skiff_replica::Position>,
     /// The members of the cluster that the store was restored or recovered from.
     former_members: Option<Box<Membership>>,
 }
@@ -406,6 +411,7 @@ async fn open(
         let recovered = store.log.load()?;
         let start = Start::of(store.identity.clone(), recovered, &*store.snapshots, Opened::Empty)?;
         let successor = store.log.successor()?;
+        let stopped_at = store.log.stopped_at();
         // A host starts thousands of groups, most of which cannot have this record.
         let mut former_members = None;
         if store.identity.instance.is_some_and(|instance| !Lineage::of(instance).is_initial()) {
@@ -416,7 +422,7 @@ async fn open(
             }
         }
         let start = start.or_lost(opening.on_lost_data);
-        Ok::<_, StoreError>(Loaded { store, start, successor, former_members })
+        Ok::<_, StoreError>(Loaded { store, start, successor, stopped_at, former_members })
     };
     // A result that no caller awaits is dropped in order, so the store closes first.
     let job = tokio::task::spawn_blocking(move || (open(), reservation));

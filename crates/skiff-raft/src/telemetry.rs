@@ -39,7 +39,7 @@ pub(crate) struct Telemetry {
     watches: Arc<()>,
     divergence: Option<Divergence>,
     /// The application's conditions, by source.
-    reported: BTreeMap<&'static str, Vec<Condition>>,
+    reported: BTreeMap<String, Vec<Condition>>,
 }
 
 impl Telemetry {
@@ -95,7 +95,7 @@ impl Telemetry {
     }
 
     /// Replaces the conditions from one source, and logs those with a new code.
-    pub(crate) fn report(&mut self, source: &'static str, conditions: Vec<Condition>) {
+    pub(crate) fn report(&mut self, source: String, conditions: Vec<Condition>) {
         let known = self.reported.entry(source).or_default();
         for new in conditions.iter().filter(|new| known.iter().all(|old| old.code != new.code)) {
             tracing::warn!(node = self.status.borrow().id, code = new.code, "{new}");
@@ -111,7 +111,7 @@ impl Telemetry {
         conditions.extend(replica.short_timeouts().map(condition::of_short_timeouts));
         // Most nodes never need the entry, and a host has thousands.
         if !conditions.is_empty() || self.reported.contains_key(SOURCE) {
-            self.report(SOURCE, conditions);
+            self.report(SOURCE.to_owned(), conditions);
         }
     }
 

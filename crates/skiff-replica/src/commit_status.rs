@@ -23,7 +23,7 @@ pub enum CommitStatus {
 }
 
 /// A string that is not a known [`CommitStatus`].
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[error("unknown commit status `{0}`")]
 pub struct UnknownFate(pub String);
 
@@ -68,3 +68,5 @@ impl From<core::CommitStatus> for CommitStatus {
         }
     }
 }
+
+skiff_core::debug_as_display!(UnknownFate);

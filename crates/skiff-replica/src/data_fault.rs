@@ -53,4 +53,6 @@ pub struct FinalState {
     pub unsaved: Option<String>,
     /// Whether the replica knew that the state machine's files were displaced.
     pub was_displaced: bool,
+    /// The position to [record](skiff_storage::LogStore::set_stopped_at) after a graceful stop.
+    pub stopped_at: Option<Position>,
 }

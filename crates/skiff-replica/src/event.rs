@@ -332,7 +332,7 @@ pub enum Event {
 
 /// Why a peer was rejected.
 #[doc(alias = "rejection")]
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refusal {
     /// The peer belongs to a cluster with a different name.
@@ -492,3 +492,5 @@ pub enum Refusal {
         other: String,
     },
 }
+
+skiff_core::debug_as_display!(Refusal);

@@ -245,9 +245,9 @@ pub enum LocalRequest {
     /// A command whose index is returned: in its [`Job::Apply`], or before the encoded response.
     IndexedCommand(Bytes),
     /// A client session operation. Completes like a command, but its response is the
-    /// [`Answer`](crate::Answer) from the applier.
+    /// [`Answer`](crate::Answer) from the applier, and a follower always forwards it.
     Session(SessionAsk),
-    /// Changes a feed hold. Completes like a session operation, but a follower always forwards it.
+    /// Changes a feed hold. Completes like a session operation.
     Hold(Box<HoldChange>),
     /// Waits until a read with this consistency is safe. Completes with [`Job::ReadReady`].
     Read(Consistency),

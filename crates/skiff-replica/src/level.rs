@@ -24,7 +24,7 @@ use crate::sessions::Rejections;
 /// | 5 | feed holds; sharing the log time |
 /// | 6 | environment entries, for state machines that [read them](crate::StateMachine::READS_ENVIRONMENT); rare hellos in busy groups |
 /// | 7 | the comparison of [rejections](crate::StateMachine::IS_REJECTION); digests by time; the second rules of `skiff-sqlite` |
-/// | 8 | secret entries, the first of which starts unpredictable [random numbers](crate::At::random) and the third rules of `skiff-sqlite`; the refusal of fields that serde would drop |
+/// | 8 | secret entries, the first of which starts unpredictable [random numbers](crate::At::random) and the third rules of `skiff-sqlite`; the refusal of fields that serde would drop; commands with keys |
 pub const FEATURE_LEVEL: u32 = 8;
 
 /// The lowest feature level of a node that this release works with: that of Skiff 0.1.3.
@@ -32,6 +32,8 @@ pub const MIN_PEER_LEVEL: u32 = 7;
 
 /// From this level in use on, the log and the session table may have a secret.
 pub(crate) const SECRET: u32 = 8;
+/// From this level in use on, the log may contain commands with keys.
+pub(crate) const KEYS: u32 = 8;
 /// From this level in use on, the log and the session table may have a record of rejections.
 pub(crate) const REJECTIONS: u32 = Rejections::FEATURE_LEVEL;
 /// From this level in use on, the log may contain environment entries.

@@ -76,8 +76,8 @@ pub use policy::Admission;
 pub use policy::MembersOnly;
 pub use replica::Replica;
 pub use sessions::{
-    ClusterSecret, Environment, FeedHold, HoldChange, Limits, RESTART_REJECTIONS, SessionEntry,
-    SessionId, Sessions,
+    ClusterSecret, Environment, FeedHold, HoldChange, ItemBoundary, KeyUse, Limits,
+    RESTART_REJECTIONS, SessionEntry, SessionId, Sessions,
 };
 pub use settings::{
     CommandCheck, CommandClass, MachineFormat, MarkSettings, Settings, SnapshotSettings,

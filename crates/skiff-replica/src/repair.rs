@@ -415,7 +415,8 @@ impl Repair {
         // removes the gaps before them, and no more, because a feed hold may need the rest.
         let hard_state = self.stored.log.hard_state;
         let gaps_end = self.stored.log.holes.last().map(|gap| gap.last);
-        let compact_to = Some(gaps_end.filter(|end| end.index < position.index).unwrap_or(position));
+        let compact_to =
+            Some(gaps_end.filter(|end| end.index < position.index).unwrap_or(position));
         self.pending = None;
         self.submit(
             Job::Write(Write { id: COMPACTION, hard_state, compact_to, ..Write::default() }),

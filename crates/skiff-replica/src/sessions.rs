@@ -7,12 +7,17 @@
 //! appended as a second entry. Every node finds that 5 was executed, and the cached response is
 //! returned instead.
 //!
+//! A caller that has a *key* for its command, such as an HTTP idempotency key, needs no session of its
+//! own. The key's hash names a session that lasts for a fixed time, and the command's *fingerprint*
+//! takes the place of the number.
+//!
 //! All decisions are made when an entry is applied, and use only the entry's log time and limits. A
 //! local clock or setting would let nodes disagree on whether a command executes.
 
 mod codec;
 mod environment;
 mod holds;
+mod items;
 mod proposal;
 mod rejections;
 mod secret;
@@ -20,16 +25,17 @@ mod secret;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use skiff_core::{Entry, Index, LogTime, Secret};
+use skiff_core::{Entry, Index, LogTime, Position, Secret, Term};
 
 pub use self::{
     environment::Environment,
     holds::{FeedHold, HoldChange},
-    proposal::{Limits, SessionEntry},
+    items::ItemBoundary,
+    proposal::{KeyUse, Limits, SessionEntry},
     rejections::RESTART_REJECTIONS,
     secret::ClusterSecret,
 };
-use self::{holds::Holds, proposal::IDLE_TIMEOUT_MAX};
+use self::{holds::Holds, items::ItemRecord, proposal::IDLE_TIMEOUT_MAX};
 pub(crate) use self::{proposal::Proposal, rejections::Rejections};
 use crate::error::Refused;
 
@@ -75,6 +81,8 @@ pub struct Sessions {
     /// `None` until a record starts, and for a state machine that recognises no rejections.
     rejections: Option<Rejections>,
     secret: Option<ClusterSecret>,
+    /// `None` until a command after the secret has emitted an item.
+    items: Option<ItemRecord>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +118,8 @@ pub(crate) enum Verdict {
     Acknowledged,
     /// The session expired, was closed or never existed.
     Expired,
+    /// The key was used for another command.
+    KeyReused,
     /// The session limit is reached.
     TooMany { sessions: u64 },
 }
@@ -174,6 +184,29 @@ impl Sessions {
         self.holds.covers(hold)
     }
 
+    /// The command at `position` has emitted items.
+    pub(crate) fn add_items(&mut self, position: Position) {
+        // An older program could not read the record, and the secret shows that none is a member.
+        let Some(secret) = self.secret.filter(|secret| secret.since < position.index) else {
+            return;
+        };
+        match &mut self.items {
+            Some(record) => record.add(position),
+            None => self.items = Some(ItemRecord::new(secret.since, position)),
+        }
+    }
+
+    /// Where the items of earlier instances end, and those of this one begin. `None` without a record.
+    ///
+    /// `term` is a term of this instance, and the table must be that after the entry at `applied`.
+    #[must_use]
+    pub fn item_boundary(&self, term: Term, applied: Index) -> Option<ItemBoundary> {
+        match &self.items {
+            Some(record) => Some(record.boundary(term, applied)),
+            None => Some(ItemBoundary { earlier_through: self.secret?.since, own_after: applied }),
+        }
+    }
+
     /// Applies the entry at `index`.
     pub(crate) fn change_hold(&mut self, index: Index, change: HoldChange) -> Result<(), Refused> {
         self.holds.apply(index, change)
@@ -187,14 +220,25 @@ impl Sessions {
         timeout: u64,
         limits: Limits,
     ) -> Result<(), Verdict> {
+        self.open(id, time, timeout, 0, limits)
+    }
+
+    /// Opens a session whose last command has this number.
+    fn open(
+        &mut self,
+        id: SessionId,
+        time: LogTime,
+        timeout: u64,
+        number: u64,
+        limits: Limits,
+    ) -> Result<(), Verdict> {
         self.limits = limits;
         self.expire(time);
         if self.sessions.len() as u64 >= limits.sessions {
             // Evicting a live session would lose the record that deduplicates its retries.
             return Err(Verdict::TooMany { sessions: limits.sessions });
         }
-        let session =
-            Session { timeout, last_used: time, number: 0, response: CachedResponse::Lost };
+        let session = Session { timeout, last_used: time, number, response: CachedResponse::Lost };
         self.by_expiry.insert((session.expires_at(), id));
         self.sessions.insert(id, session);
         Ok(())
@@ -222,6 +266,23 @@ impl Sessions {
         self.admit(id, 1, time)
     }
 
+    /// Admits a command unless its key is remembered. A repetition does not extend the key's lifetime.
+    pub(crate) fn admit_keyed(&mut self, key: KeyUse, time: LogTime, limits: Limits) -> Verdict {
+        if let Some(session) = self.sessions.get(&key.session)
+            && session.expires_at() >= time
+        {
+            if session.number != key.fingerprint {
+                return Verdict::KeyReused;
+            }
+            return session.response.verdict();
+        }
+        // This first removes the key's expired session, if there is one.
+        match self.open(key.session, time, key.lifetime, key.fingerprint, limits) {
+            Ok(()) => Verdict::Execute,
+            Err(refused) => refused,
+        }
+    }
+
     /// Decides whether a command executes. If so, it counts as executed from now on, and the caller
     /// passes its response to [`cache_response`](Self::cache_response).
     pub(crate) fn admit(&mut self, id: SessionId, number: u64, time: LogTime) -> Verdict {
@@ -238,10 +299,7 @@ impl Sessions {
             return Verdict::Acknowledged;
         }
         if number == session.number {
-            return match &session.response {
-                CachedResponse::Response(response) => Verdict::Answered(response.clone()),
-                CachedResponse::Lost => Verdict::ResponseLost,
-            };
+            return session.response.verdict();
         }
         // A higher number acknowledges the previous command, so its response is dropped.
         self.bytes -= session.response.size();
@@ -286,6 +344,9 @@ impl Sessions {
             SessionEntry::Single { session, until, limits, .. } => {
                 (session, 1, self.admit_single(session, until, entry.time, limits))
             }
+            SessionEntry::Keyed { key, limits, .. } => {
+                (key.session, key.fingerprint, self.admit_keyed(key, entry.time, limits))
+            }
         };
         if let (Verdict::Execute, Some(response)) = (&verdict, response) {
             self.cache_response(id, number, response);
@@ -325,6 +386,14 @@ impl Session {
 }
 
 impl CachedResponse {
+    /// The verdict on a repetition of the command.
+    fn verdict(&self) -> Verdict {
+        match self {
+            Self::Response(response) => Verdict::Answered(response.clone()),
+            Self::Lost => Verdict::ResponseLost,
+        }
+    }
+
     /// The bytes counted against [`Limits::bytes`].
     fn size(&self) -> u64 {
         match self {

@@ -7,7 +7,7 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use skiff_core::{Config, NodeId, Secret};
+use skiff_core::{Config, NodeId, Position, Secret};
 use skiff_storage::Successor;
 
 use crate::{
@@ -80,6 +80,8 @@ pub struct Settings {
     pub sessions_max: u64,
     /// The byte limit for cached session responses. The leader's value applies to all nodes.
     pub sessions_bytes: u64,
+    /// How long the key of a command is remembered, in nanoseconds. The leader's value applies.
+    pub key_lifetime: u64,
     /// When snapshots are taken and how they are sent.
     pub snapshots: SnapshotSettings,
     /// When a persistent state machine is checkpointed.
@@ -126,6 +128,9 @@ pub struct Settings {
     /// The store's [successor](skiff_storage::LogStore::successor). Unless it is overridden, the
     /// node starts as [superseded](crate::Event::Superseded).
     pub successor: Option<Successor>,
+    /// The store's [record](skiff_storage::LogStore::stopped_at) of a graceful stop just before this
+    /// start. The node applies its log up to there without a leader, and then serves local reads.
+    pub stopped_at: Option<Position>,
     /// An idle group stops its timers, and a busy one omits the messages that its entries make
     /// redundant. All members must set this, and the transport must report a silent connection as
     /// down. It turns `track_staleness` off, whose reads would be work.
@@ -246,8 +251,9 @@ impl Settings {
             remote_bytes: 64 << 20,
             reserve_bytes: 64 << 20,
             hops_max: 3,
-            sessions_max: 65_536,
+            sessions_max: 1 << 20,
             sessions_bytes: 64 << 20,
+            key_lifetime: 3_600_000_000_000,
             snapshots: SnapshotSettings::default(),
             marks: MarkSettings::of::<M>(),
             compare_every: Some(1 << 20),
@@ -267,6 +273,7 @@ impl Settings {
             track_staleness: false,
             quota_bytes: None,
             successor: None,
+            stopped_at: None,
             sleep: false,
             group: None,
             version_flags: 0,

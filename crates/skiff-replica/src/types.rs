@@ -70,7 +70,7 @@ impl Chunk {
 }
 
 /// An encoding or decoding error.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct Malformed {
     /// The error message.
@@ -85,7 +85,7 @@ impl Malformed {
 }
 
 /// A state machine failure. The node stops and reports it.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[error("{reason}")]
 #[non_exhaustive]
 pub struct MachineError {
@@ -171,6 +171,8 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("no message")
 }
+
+skiff_core::debug_as_display!(Malformed, MachineError);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// A violated property, as reported by a checker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[error("{judge}: {text} (at {at} ns)")]
 pub struct Failure {
     /// The name of the checker.
@@ -30,3 +30,5 @@ pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
     message.unwrap_or_else(|| "panic without a message".to_owned())
 }
+
+skiff_replica::core::debug_as_display!(Failure);

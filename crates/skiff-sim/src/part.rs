@@ -34,7 +34,9 @@ impl FromStr for Part {
 }
 
 /// The error for text that is not a valid [`Part`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[error("expected K/N with K from 1 to N, such as 2/5")]
 #[non_exhaustive]
 pub struct InvalidPart;
+
+skiff_replica::core::debug_as_display!(InvalidPart);

@@ -4,7 +4,7 @@ use rusqlite::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 
 /// The response to a command that failed in the same way on every node. It had no effect.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Rejection {
     /// The command violated a constraint, which may be deferred, or a trigger raised an error.
@@ -72,6 +72,8 @@ impl Rejection {
         }
     }
 }
+
+skiff::internal::debug_as_display!(Rejection);
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,7 @@ use thiserror::Error;
 /// has failed and persists nothing more.
 ///
 /// The type is `Clone` because one failed sync is reported to many writes.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// An I/O operation failed.
@@ -279,3 +279,5 @@ impl StoreError {
         self.classify().is_recoverable()
     }
 }
+
+skiff_core::debug_as_display!(StoreError);

@@ -59,7 +59,7 @@ impl fmt::Debug for Store {
 ///
 /// A store that wraps another must also forward the methods that have defaults, or it loses repair,
 /// the feed's history and the checks after a recovery: `write_run`, `feed`, `mend`, `end_with`,
-/// `begin_anew`, `successor`, `set_successor` and `former_members`.
+/// `begin_anew`, `successor`, `set_successor`, `former_members`, `stopped_at` and `set_stopped_at`.
 pub trait LogStore: Send {
     /// Returns a summary of the log. Called before any other method, and again after
     /// [`mend`](Self::mend). May block.
@@ -174,6 +174,24 @@ pub trait LogStore: Send {
     fn begin_anew(&mut self, identity: &Identity) -> Result<Recovered, StoreError> {
         let _ = identity;
         Err(StoreError::Misuse("this store does not support quarantining its data".to_owned()))
+    }
+
+    /// The position passed to [`set_stopped_at`](Self::set_stopped_at), only if that happened during
+    /// the previous opening of the store. A later run may have applied more. May block.
+    fn stopped_at(&self) -> Option<Position> {
+        None
+    }
+
+    /// Records the last entry that a node has applied before a graceful stop. May block.
+    ///
+    /// Without this method, a restarted node serves local reads only once it has found a leader.
+    ///
+    /// # Errors
+    ///
+    /// If the storage fails.
+    fn set_stopped_at(&mut self, position: Position) -> Result<(), StoreError> {
+        let _ = position;
+        Ok(())
     }
 
     /// The last value passed to [`set_successor`](Self::set_successor). May block.

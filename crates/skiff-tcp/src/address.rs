@@ -35,7 +35,7 @@ pub struct Address {
 }
 
 /// Why a text is not a usable address.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[error("invalid address `{address}`: {reason}")]
 #[non_exhaustive]
 pub struct AddressError {
@@ -118,6 +118,13 @@ impl Address {
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         self.text.parse::<SocketAddr>().ok().map(|address| address.ip())
+    }
+
+    /// Whether only this machine can reach the address. Internal; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        self.ip().map_or_else(|| self.host() == "localhost", |ip| ip.is_loopback())
     }
 
     /// The address as `HOST:PORT`.
@@ -247,6 +254,8 @@ fn has_named_zone(host: &str) -> bool {
         is_name && !zone.is_empty() && format!("{ip}]:1").parse::<SocketAddr>().is_ok()
     })
 }
+
+skiff_transport::debug_as_display!(AddressError);
 
 #[cfg(test)]
 mod tests {

@@ -67,11 +67,8 @@ impl Envelope {
                 | Ask::IndexedCommand(bytes)
                 | Ask::Hold(bytes)
                 | Ask::LeaderCall(bytes)
-                | Ask::Query { query: bytes, .. }
-                | Ask::Session(
-                    SessionAsk::Command { command: bytes, .. }
-                    | SessionAsk::Single { command: bytes, .. },
-                ) => bytes.len(),
+                | Ask::Query { query: bytes, .. } => bytes.len(),
+                Ask::Session(ask) => ask.command().map_or(0, Bytes::len),
                 _ => 0,
             },
             Body::Answer(answer) => answer.result.as_ref().map_or(0, Bytes::len),

@@ -24,6 +24,8 @@ pub use envelope::{
 #[doc(hidden)]
 pub use envelope::{FeedChunk, FeedFetch, FeedProfile, HashRange, HostInfo, Results};
 pub use memory::{MemoryNetwork, MemoryTransport};
+#[doc(hidden)]
+pub use skiff_core::debug_as_display;
 pub use status::{CertificateStatus, ConnectionError, LinkStatus, TlsStatus};
 pub use transport::{
     Accepted, Connection, Inbox, Local, NotSent, Signal, Transport, TransportError,

@@ -194,7 +194,7 @@ impl fmt::Debug for Accepted {
 }
 
 /// The error returned by [`Connection::send`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 pub enum NotSent {
     /// The send queue is full. Skiff treats this as message loss and keeps the connection: the
     /// leader detects missing entries from the follower's replies and resends them.
@@ -209,7 +209,7 @@ pub enum NotSent {
 }
 
 /// An error from a transport, as opposed to a single send.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum TransportError {
     /// The transport cannot listen.
@@ -235,3 +235,5 @@ pub enum TransportError {
     #[error("{0}")]
     Other(String),
 }
+
+skiff_core::debug_as_display!(NotSent, TransportError);

@@ -10,6 +10,7 @@ pub(crate) mod former_members;
 pub(crate) mod monitor;
 pub(crate) mod quarantine;
 pub(crate) mod start_space;
+pub(crate) mod stopped;
 pub(crate) mod successor;
 
 use std::{

@@ -13,6 +13,7 @@ pub mod portable;
 mod read;
 mod recovery;
 mod snapshot;
+mod threads;
 mod write;
 
 pub use self::{

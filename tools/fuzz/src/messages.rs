@@ -256,7 +256,12 @@ pub(crate) fn ask(source: &mut Source<'_>) -> Ask {
 
 fn session(source: &mut Source<'_>) -> SessionAsk {
     let session = source.number().max(1);
-    match source.pick(4) {
+    match source.pick(5) {
+        4 => SessionAsk::Keyed {
+            key: session,
+            fingerprint: source.number(),
+            command: Bytes::copy_from_slice(source.bytes(5_000)),
+        },
         0 => SessionAsk::Begin { timeout_ms: source.number() },
         1 => SessionAsk::End { session },
         2 => SessionAsk::Single {

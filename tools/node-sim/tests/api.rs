@@ -29,6 +29,8 @@ const UNUSED: &[(&str, &str)] = &[
     ("Builder::tls", TLS),
     ("Builder::transport", TRANSPORT),
     ("Builder::urgent_commands", BINDING),
+    ("Client::change_hold", "internal; only `skiff hold` calls it, and its tests cover that"),
+    ("Client::command_with_key", "it retries as `command_once` does, and plans send keys by nodes"),
     ("Client::drain_host_to", "internal; `drain_host` calls it"),
     ("Client::query_newest", BINDING),
     ("Client::with_tls", TLS),
@@ -37,8 +39,11 @@ const UNUSED: &[(&str, &str)] = &[
     ("Node::backup_local_to", "internal; the etcd service calls it without a leader"),
     ("Node::bound_address", "internal; only the program's startup line uses it"),
     ("Node::call_leader", LEASES),
+    ("Node::command_once_within", "internal; `command_once` and `command_with_key` call it"),
     ("Node::leader_calls", LEASES),
+    ("Node::relay_batches", "`relay` calls it"),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
+    ("Node::run", "signals belong to a process; the tests of the example service cover it"),
     ("Node::serve_only_members", "internal; the etcd service calls it, and so do directed tests"),
 ];
 

@@ -3,13 +3,14 @@
 use std::{env, ffi::OsString};
 
 use clap::Command;
+use skiff::internal::{is_set, parse_switch};
 
 use super::options::{self, Kind, Settings, Source, key, variable};
 use crate::error::Failure;
 
 /// The value of the variable for the option `key`. A blank one counts as unset.
 pub(super) fn value(key: &str) -> Option<OsString> {
-    env::var_os(variable(key)).filter(|value| !value.to_string_lossy().trim().is_empty())
+    env::var_os(variable(key)).filter(|value| is_set(value))
 }
 
 /// Reads the variables of the options that are not in `settings` yet.
@@ -21,7 +22,8 @@ pub(super) fn add_missing(definition: &Command, settings: &mut Settings) -> Resu
         let source = Source::Variable(variable(key(arg)));
         let value = match (Kind::of(arg), value.to_str()) {
             (Kind::Switch | Kind::Boolean, _) => {
-                switch(&value.to_string_lossy()).map_err(|problem| source.error(problem))?.into()
+                let is_on = parse_switch(&value.to_string_lossy());
+                is_on.map_err(|problem| source.error(problem))?.to_string().into()
             }
             // Clients read SKIFF_CLUSTER as it is, and both sides must agree.
             (Kind::Text, _) | (_, None) => value,
@@ -31,15 +33,6 @@ pub(super) fn add_missing(definition: &Command, settings: &mut Settings) -> Resu
         settings.insert(key(arg).to_owned(), options::setting(arg, value, source)?);
     }
     Ok(())
-}
-
-/// Normalises the usual spellings of a boolean to `true` or `false`.
-fn switch(text: &str) -> Result<&'static str, String> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "1" | "yes" | "on" => Ok("true"),
-        "false" | "0" | "no" | "off" => Ok("false"),
-        _ => Err(format!("expected `true` or `false`, found `{}`", text.escape_debug())),
-    }
 }
 
 /// A warning for each variable that is one typo away from an option's. Other unknown variables are

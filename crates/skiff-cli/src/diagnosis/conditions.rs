@@ -52,6 +52,7 @@ fn rules() -> Vec<(&'static str, Rule)> {
             Specific(ServerOnly("skiff serve --config FILE --check-config".into())),
         ),
         ("feed-hold-copying", Generic),
+        ("relay-stuck", Generic),
         ("feed-hold-lagging", Generic),
         ("feed-hold-lost", Generic),
         ("leader-task-stuck", Specific(SameNodes("skiff status"))),

@@ -33,7 +33,13 @@ pub(crate) async fn probe_reads(client: &Client<Kv>, survey: &mut Survey) {
         reads.spawn(async move {
             let read = client.query_at(Some(&address), Consistency::Linearizable, Query::Len).await;
             // Another state machine rejects the query, but only after the read has succeeded.
-            matches!(read, Err(ReadError::Timeout | ReadError::NotLeader { .. })).then_some(id)
+            matches!(
+                read,
+                Err(ReadError::Timeout
+                    | ReadError::Unreachable { .. }
+                    | ReadError::NotLeader { .. })
+            )
+            .then_some(id)
         });
     }
     survey.failed_reads = reads.join_all().await.into_iter().flatten().collect();

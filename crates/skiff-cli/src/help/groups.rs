@@ -18,7 +18,7 @@ const GROUPS: &[Group] = &[
         commands: &["put", "get", "delete", "list", "cas", "outcome"],
     },
     Group { heading: "Check a cluster", commands: &["status", "doctor", "compare", "hosts"] },
-    Group { heading: "Change a cluster", commands: &["member", "transfer"] },
+    Group { heading: "Change a cluster", commands: &["member", "transfer", "hold"] },
     Group {
         heading: "Back up and recover",
         commands: &["backup", "restore", "recover", "snapshot", "log"],

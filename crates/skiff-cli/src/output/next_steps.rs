@@ -41,7 +41,7 @@ impl fmt::Display for NextSteps<'_> {
         };
         // Without TLS, `skiff serve` refuses an address other than loopback unless it has
         // `--insecure`.
-        let is_insecure = tls.is_none() && self.listen.is_some_and(|at| !is_loopback(at));
+        let is_insecure = tls.is_none() && self.listen.is_some_and(|at| !at.is_loopback());
         let (own, others) = match tls.as_deref() {
             Some(tls) if self.tls.is_some() => (tls, " --tls CERT_DIR"),
             // Each host usually has its own peer certificate at the same path.
@@ -82,10 +82,6 @@ impl fmt::Display for NextSteps<'_> {
         }
         Ok(())
     }
-}
-
-fn is_loopback(address: &Address) -> bool {
-    address.ip().map_or_else(|| address.host() == "localhost", |ip| ip.is_loopback())
 }
 
 #[cfg(test)]

@@ -19,18 +19,6 @@ use rustix::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Catches SIGINT and SIGTERM. The future completes when one arrives.
-pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    })
-}
-
 /// Catches SIGHUP, unless the process ignores it, as under `nohup`.
 pub(crate) fn hangup_signal() -> io::Result<impl Future<Output = ()>> {
     let mut hangup = (!super::may_ignore_hangup()).then(ReloadSignal::catch).transpose()?;

@@ -2,26 +2,9 @@
 
 use std::{fs::File, io, os::windows::process::CommandExt, path::Path, process::Command};
 
-use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
 use windows_sys::Win32::System::Threading::CREATE_NEW_PROCESS_GROUP;
 
-/// Catches the console events that end a process. The future completes when one arrives.
-pub(crate) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = ctrl_c()?;
-    let mut abort = ctrl_break()?;
-    let mut close = ctrl_close()?;
-    let mut shutdown = ctrl_shutdown()?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = abort.recv() => {}
-            _ = close.recv() => {}
-            _ = shutdown.recv() => {}
-        }
-    })
-}
-
-/// Never completes: closing the console is a [shutdown signal](shutdown_signal).
+/// Never completes: closing the console is a shutdown signal.
 pub(crate) fn hangup_signal() -> io::Result<impl Future<Output = ()>> {
     Ok(std::future::pending())
 }

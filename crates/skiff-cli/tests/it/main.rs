@@ -36,6 +36,7 @@ mod log_tools;
 mod members;
 mod node_metrics;
 mod outages;
+mod own_service;
 mod page;
 #[cfg(unix)]
 mod peer_files;

@@ -6,7 +6,7 @@ use skiff::{Address, tls::TlsError};
 use thiserror::Error;
 
 /// Why a server cannot start.
-#[derive(Debug, Error)]
+#[derive(Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// An option is invalid, or contradicts another.
@@ -72,3 +72,5 @@ impl ConfigError {
         Self::Invalid { reason: reason.to_string() }
     }
 }
+
+skiff::internal::debug_as_display!(ConfigError);

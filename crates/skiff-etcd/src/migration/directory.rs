@@ -41,7 +41,7 @@ pub struct DirectoryImport {
 }
 
 /// Why etcd's data directory cannot be imported. Internal: it is not part of the API.
-#[derive(Debug, Error)]
+#[derive(Error)]
 pub enum DirectoryError {
     /// The database cannot be imported.
     #[error("cannot use {}: {source}", path.display())]
@@ -238,3 +238,5 @@ impl Write for HashWriter {
         Ok(())
     }
 }
+
+skiff::internal::debug_as_display!(DirectoryError);

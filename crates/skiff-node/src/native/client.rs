@@ -42,7 +42,7 @@ pub struct ClientOptions {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "camelCase")]
 enum Call {
-    Command { command: String },
+    Command { command: String, key: Option<String> },
     Query { query: String, consistency: ReadConsistency, address: Option<String> },
     Status { address: String },
     Outcome { position: Position },
@@ -200,11 +200,13 @@ async fn execute(
     timeout: Duration,
 ) -> std::result::Result<Bytes, Refusal> {
     match from_json(call)? {
-        Call::Command { command } => {
+        Call::Command { command, key } => {
             let began = Instant::now();
             let declared = declare(client, command.into(), timeout / 2).await;
             let command = declared.map_err(CommandError::from)?;
-            Ok(send(client, command, timeout.saturating_sub(began.elapsed())).await?)
+            let left = timeout.saturating_sub(began.elapsed());
+            let Some(key) = key else { return Ok(send(client, command, left).await?) };
+            Ok(client.clone().with_timeout(left).command_with_key(Json(command), key).await?.0)
         }
         Call::Query { query, consistency, address } => {
             let query = Json(query.into());

@@ -1,4 +1,4 @@
-//! Objects that outlive a request: sessions, feeds and the leadership watch. Each is a task that
+//! Objects that outlive a request: sessions, feeds, relays and the leadership watch. Each is a task that
 //! JavaScript names by a number.
 
 use std::{collections::HashMap, future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
@@ -18,6 +18,7 @@ use super::{
     machine::{Json, Machine},
     profile::{self, Profile},
     refusal::Refusal,
+    relay::relay,
     values::{done, milliseconds, settle, to_json},
     versions::Command,
 };
@@ -33,6 +34,12 @@ pub(crate) enum Open {
     Session,
     /// A feed from this position. The request that opens it gets the first items.
     Feed(Start),
+    /// The request that opens a relay gets its first batch.
+    #[serde(rename_all = "camelCase")]
+    Relay {
+        name: String,
+        max_items: usize,
+    },
     Leadership,
 }
 
@@ -50,19 +57,21 @@ pub(crate) enum Step {
     Command(String),
     Retry,
     End,
-    /// The next items of a feed.
+    /// The next items of a feed, or of a relay whose last batch is delivered.
     Next,
+    /// The next items of a relay whose last batch has failed with this message.
+    Failed(String),
 }
 
 /// A step that waits for its handle's task.
-struct QueuedStep {
+pub(super) struct QueuedStep {
     /// The token of the reply.
-    token: u32,
+    pub(super) token: u32,
     /// What the handle is to do.
-    step: Step,
+    pub(super) step: Step,
 }
 
-type Steps = mpsc::UnboundedReceiver<QueuedStep>;
+pub(super) type Steps = mpsc::UnboundedReceiver<QueuedStep>;
 
 /// The open handles of one node.
 #[derive(Default)]
@@ -96,6 +105,9 @@ impl Handles {
         let task = match what {
             Open::Session => tokio::spawn(session(node, link, token, received)),
             Open::Feed(from) => tokio::spawn(feed(node, from, link, token, received)),
+            Open::Relay { name, max_items } => {
+                tokio::spawn(relay(node, name, max_items, link, token, received))
+            }
             Open::Leadership => {
                 tokio::spawn(leadership(node, link, token, self.runs_ended.subscribe()))
             }
@@ -137,7 +149,9 @@ async fn session<P: Profile>(
         let result = match step {
             Step::Command(command) => session.command(Json(command.into())).await,
             Step::Retry => session.retry().await,
-            Step::End | Step::Next => return settle(&link, token, done(session.end().await)),
+            Step::End | Step::Next | Step::Failed(_) => {
+                return settle(&link, token, done(session.end().await));
+            }
         };
         settle(&link, token, result.map(|response| response.0).map_err(Into::into));
     }

@@ -61,6 +61,12 @@ impl Encoded for Json {
         Ok(Self(bytes.clone()))
     }
 
+    /// Ignores the version and the order of properties, which may differ between senders.
+    fn fingerprint(&self) -> Option<u64> {
+        let command = Command::of(&self.0).parse().ok()?;
+        serde_json::from_str::<serde_json::Value>(command.get()).ok()?.fingerprint()
+    }
+
     /// A remote client may send any bytes, but every reader of the log must be able to parse them.
     fn check(bytes: &Bytes) -> Result<(), Malformed> {
         Command::of(bytes).parse().map(drop).map_err(Malformed::new)

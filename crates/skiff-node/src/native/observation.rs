@@ -4,17 +4,26 @@
 //! Nodes normally share one thread, where their reports could not be told apart. An observed node
 //! therefore runs on a thread of its own, and the other nodes pay nothing.
 
-use std::{io, mem, sync::Arc, thread, time::Duration};
+use std::{
+    io, mem,
+    sync::{Arc, LazyLock},
+    thread,
+    time::Duration,
+};
 
 use metrics_exporter_prometheus::{
     Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
 };
-use tracing::{Dispatch, Level, dispatcher};
+use tracing::{Dispatch, Level, dispatcher, subscriber::NoSubscriber};
 
 use super::link::Link;
 
 /// The interval at which samples are aggregated, even if nothing reads the metrics.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// With only one subscriber, `tracing` asks the first thread that reaches a line whether that line is
+/// wanted, and keeps the answer. A node without a logger would so turn the line off for all nodes.
+static SECOND_SUBSCRIBER: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
 
 pub(crate) struct Observation {
     subscriber: Option<Dispatch>,
@@ -25,6 +34,7 @@ impl Observation {
     /// `log_level` is `None` for a node without a logger.
     pub(crate) fn new(link: &Arc<Link>, log_level: Option<Level>, has_metrics: bool) -> Self {
         let subscriber = log_level.map(|level| {
+            LazyLock::force(&SECOND_SUBSCRIBER);
             let link = Arc::clone(link);
             let format = tracing_subscriber::fmt().json().with_span_list(false).without_time();
             let writer = move || LineWriter(Arc::clone(&link));

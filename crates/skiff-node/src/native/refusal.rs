@@ -63,7 +63,11 @@ impl Refusal {
 }
 
 impl From<CommandError> for Refusal {
-    fn from(error: CommandError) -> Self {
+    fn from(mut error: CommandError) -> Self {
+        // JavaScript adds the causes to every timeout of a client, with its own remedies.
+        if let CommandError::Unreachable { .. } = error {
+            error = CommandError::Timeout { outcome: Outcome::NotApplied, position: None };
+        }
         let mut refusal = Self::new(&error, error.code(), error.leader()).with(error.outcome());
         refusal.0.position = error.position().map(Into::into);
         refusal
@@ -71,7 +75,10 @@ impl From<CommandError> for Refusal {
 }
 
 impl From<ReadError> for Refusal {
-    fn from(error: ReadError) -> Self {
+    fn from(mut error: ReadError) -> Self {
+        if let ReadError::Unreachable { .. } = error {
+            error = ReadError::Timeout;
+        }
         Self::new(&error, error.code(), error.leader())
     }
 }

@@ -22,6 +22,7 @@ use super::{
 pub(crate) enum Request {
     Join(String),
     Command(Json, Duration),
+    CommandOnce { command: Json, key: Option<String>, timeout: Duration },
     Call(Box<Call>),
     Stop,
 }
@@ -32,6 +33,7 @@ pub(crate) enum Request {
 pub(crate) enum Call {
     Read { consistency: ReadConsistency, timeout: f64 },
     Replayed,
+    Readiness { timeout: f64 },
     Status,
     Outcome { position: Position },
     Compare,
@@ -154,6 +156,10 @@ async fn execute<P: Profile>(node: &Node<Machine<P>>, request: Request) -> Resul
             return Ok(node.command_within(command, timeout).await?.0);
         }
         // Boxed to keep the future of every command small.
+        Request::CommandOnce { command, key, timeout } => {
+            let key = key.as_ref().map(String::as_bytes);
+            return Ok(Box::pin(node.command_once_within(command, key, timeout)).await?.0);
+        }
         Request::Call(call) => return Box::pin(execute_call(node, *call)).await,
         Request::Join(peer) => node.join(peer),
         // A failure is reported when the node ends.
@@ -169,6 +175,10 @@ async fn execute_call<P: Profile>(node: &Node<Machine<P>>, call: Call) -> Result
             Ok(to_json(&applied.await?.0))
         }
         Call::Replayed => done(node.replayed().await),
+        Call::Readiness { timeout } => match node.readiness(span(timeout)).await {
+            Ok(conditions) => Ok(to_json(&conditions)),
+            Err(error) => Err(Refusal::new(&error, "EUNREADY", None)),
+        },
         Call::Status => Ok(to_json(&node.status().await)),
         Call::Outcome { position } => {
             Ok(to_json(&node.outcome(position.try_into()?).await?.as_str()))

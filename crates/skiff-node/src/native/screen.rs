@@ -191,9 +191,11 @@ const fn command_mut(operation: &mut Ask) -> Option<&mut Bytes> {
     match operation {
         Ask::Command(command)
         | Ask::IndexedCommand(command)
-        | Ask::Session(SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. }) => {
-            Some(command)
-        }
+        | Ask::Session(
+            SessionAsk::Command { command, .. }
+            | SessionAsk::Single { command, .. }
+            | SessionAsk::Keyed { command, .. },
+        ) => Some(command),
         _ => None,
     }
 }

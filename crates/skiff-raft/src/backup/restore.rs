@@ -70,7 +70,7 @@ pub struct Restored {
 }
 
 /// Why a restore failed.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The target directory is not empty.
@@ -155,7 +155,7 @@ pub fn restore<M: Snapshots>(
 ) -> Result<Restored, RestoreError> {
     let restore = restore.validated()?;
     let mut file = File::open(backup).map_err(|error| StoreError::io("read", backup, error))?;
-    run(&MachineFormat::of::<M>(), &mut file, backup, data_dir, restore, &mut |_, _| {})
+    run(Some(&MachineFormat::of::<M>()), &mut file, backup, data_dir, restore, &mut |_, _| {})
 }
 
 /// Like [`restore()`], but reads the backup from a stream, in bounded memory. Errors call the
@@ -173,13 +173,26 @@ pub fn restore_from<M: Snapshots>(
 ) -> Result<Restored, RestoreError> {
     let format = MachineFormat::of::<M>();
     let restore = restore.validated()?;
-    run(&format, &mut backup, Path::new(label), data_dir, restore, &mut progress)
+    run(Some(&format), &mut backup, Path::new(label), data_dir, restore, &mut progress)
+}
+
+/// Like [`restore_from`], for the backup of any program. That program checks the format when it starts.
+/// Internal; not a stable API.
+#[doc(hidden)]
+pub fn restore_any(
+    mut backup: impl Read,
+    label: &str,
+    data_dir: &Path,
+    restore: &Restore,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<Restored, RestoreError> {
+    run(None, &mut backup, Path::new(label), data_dir, restore.validated()?, &mut progress)
 }
 
 /// Writes the backup into `data_dir`, as the only member of a new instance. `restore` must be
 /// validated already. `label` names the backup in errors.
 fn run(
-    format: &MachineFormat,
+    format: Option<&MachineFormat>,
     backup: &mut dyn Read,
     label: &Path,
     data_dir: &Path,
@@ -189,7 +202,10 @@ fn run(
     let mut backup = BackupReader::new(backup, label)?;
     // The header is enough for these checks, so they fail before anything is created.
     let info = backup.info().clone();
-    check_machine_format(format, &info.meta)?;
+    match format {
+        Some(format) => check_machine_format(format, &info.meta)?,
+        None => check_has_content(&info.meta)?,
+    }
     let cluster = restore.cluster.as_deref().or_else(|| backup.cluster());
     let cluster = cluster.ok_or(RestoreError::NoCluster)?.to_owned();
     // The member and the instance get new IDs, so that nodes of the old instance cannot take the
@@ -264,19 +280,24 @@ fn stored_address(address: &str) -> Result<String, RestoreError> {
     }
 }
 
-/// Fails unless a state machine of the `known` format can read this snapshot. None can read a
-/// *stub*, which only records that a durable state machine has the state in its own files.
+/// Fails for a *stub*, which only records that a durable state machine has the state in its own files.
+fn check_has_content(meta: &SnapshotMeta) -> Result<(), RestoreError> {
+    if meta.is_stub() {
+        let reason = "the file is a stub without content, from a node with snapshots on demand; \
+                      take a backup of that node instead";
+        return Err(RestoreError::OtherMachine { reason: reason.to_owned() });
+    }
+    Ok(())
+}
+
+/// Fails unless a state machine of the `known` format can read this snapshot.
 pub(crate) fn check_machine_format(
     known: &MachineFormat,
     meta: &SnapshotMeta,
 ) -> Result<(), RestoreError> {
     let codec = &meta.codec;
     let version = meta.machine_version;
-    if meta.is_stub() {
-        let reason = "the file is a stub without content, from a node with snapshots on demand; \
-                      take a backup of that node instead";
-        return Err(RestoreError::OtherMachine { reason: reason.to_owned() });
-    }
+    check_has_content(meta)?;
     if *codec != known.codec {
         let reason = format!(
             "the backup is encoded as `{codec}`, but this state machine reads `{}`; use the \
@@ -295,6 +316,8 @@ pub(crate) fn check_machine_format(
     }
     Ok(())
 }
+
+skiff_replica::core::debug_as_display!(RestoreError);
 
 #[cfg(test)]
 mod tests {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use skiff_replica::{
     ChangeError, ChangeRejection, CommandError, CommitStatus, Comparison, EntryPosition,
-    MemberChange, Outcome, ReadError, Refused, SnapshotError, TakenSnapshot, TransferError,
-    transport::Ask,
+    HoldChange, MemberChange, Outcome, ReadError, Refused, SnapshotError, TakenSnapshot,
+    TransferError, transport::Ask,
 };
 use tokio::time::{Instant, sleep};
 
@@ -129,6 +129,14 @@ impl<M> Client<M> {
     /// If the change is rejected or does not complete in time.
     pub async fn demote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
         self.change(MemberChange::Demote { name: name.into() }).await
+    }
+
+    /// Moves or releases a feed hold, without the checks of a node. Internal; not a stable API.
+    #[doc(hidden)]
+    pub async fn change_hold(&self, change: &HoldChange) -> Result<(), CommandError> {
+        let deadline = Instant::now() + self.timeout;
+        let cluster = self.target(deadline).await;
+        cluster.retry_in_session(&Ask::Hold(change.encode()), 0, deadline).await.map(drop)
     }
 
     /// The leader's status, or a follower's if this client cannot reach the leader directly.

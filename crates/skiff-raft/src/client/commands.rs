@@ -52,6 +52,27 @@ impl Cluster {
         }
     }
 
+    /// Names the cause of a timeout during which no node could be reached.
+    pub(super) fn explain(&self, error: CommandError) -> CommandError {
+        if let CommandError::Timeout { outcome: Outcome::NotApplied, .. } = error
+            && let Some(reason) = self.why_unreachable()
+        {
+            return CommandError::Unreachable { reason };
+        }
+        error
+    }
+
+    /// The failure of each address, if all of them fail.
+    pub(super) fn why_unreachable(&self) -> Option<String> {
+        let errors = self.connection_errors();
+        let failure = |address: &String| {
+            let error = errors.iter().find(|error| error.address == *address)?;
+            Some(format!("{address}: {}", error.reason))
+        };
+        let failures: Vec<String> = self.addresses.iter().map(failure).collect::<Option<_>>()?;
+        Some(failures.join("; "))
+    }
+
     /// A leader with a full disk opens no session, or clients that retry writes would use up its
     /// reserve. A command that frees space is then sent without one.
     pub(super) async fn or_without_session(

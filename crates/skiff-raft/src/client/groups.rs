@@ -33,9 +33,8 @@ use super::{
     cluster::{Cluster, RETRY_DELAY},
     discovery::Discovery,
     link::Presence,
-    pool::Pool,
 };
-use crate::{host::mux::Mux, status::HostStatus, threads::lock};
+use crate::{host::mux::Mux, session_pool::Pool, status::HostStatus, threads::lock};
 
 /// Beyond this many groups, a client forgets those that are not in use.
 const CACHED_MAX: usize = 1 << 16;

@@ -232,7 +232,10 @@ impl Driver {
     }
 
     /// Runs a job on the disk lane. An in-memory store runs it at once.
-    fn on_disk(&mut self, job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static) {
+    pub(super) fn on_disk(
+        &mut self,
+        job: impl FnOnce(&mut dyn LogStore) -> Option<Input> + Send + 'static,
+    ) {
         let result = self.storage.run(job);
         self.step_if(result);
     }

@@ -116,11 +116,8 @@ impl Request {
     /// The bytes that the request counts for in the queue's limit.
     fn weight(&self) -> usize {
         match self {
-            Self::Session {
-                ask: SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
-                ..
-            } => command.len() + Entry::OVERHEAD,
-            Self::Session { .. } | Self::Hold { .. } => Entry::OVERHEAD,
+            Self::Session { ask, .. } => ask.command().map_or(0, Bytes::len) + Entry::OVERHEAD,
+            Self::Hold { .. } => Entry::OVERHEAD,
             Self::Commands(_)
             | Self::Read { .. }
             | Self::Admin { .. }
@@ -144,7 +141,7 @@ pub(crate) enum Message {
     ClientTooFast(LinkId),
     Notice(Notice),
     /// The application's conditions from one source.
-    Conditions(&'static str, Vec<crate::Condition>),
+    Conditions(String, Vec<crate::Condition>),
     /// The application serves the calls to this leader from now on.
     ServeLeaderCalls(LeaderCallSender),
     /// The free space of the host's disk has changed.

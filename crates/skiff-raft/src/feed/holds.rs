@@ -97,7 +97,7 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// The last entry that this node has compacted.
-    fn log_base(&self) -> Index {
+    pub(super) fn log_base(&self) -> Index {
         self.shared.applied.history.bounds().first.prev()
     }
 
@@ -182,8 +182,16 @@ impl<M: Snapshots> Node<M> {
         self.read_holds(|table| table.feed_holds().iter().map(named).collect()).await
     }
 
-    async fn read_holds<T>(&self, read: impl FnOnce(&Sessions) -> T) -> Result<T, FeedError> {
-        self.read_sessions(read).await.map_err(FeedError::Read)
+    pub(super) async fn read_holds<T>(
+        &self,
+        read: impl FnOnce(&Sessions) -> T,
+    ) -> Result<T, FeedError> {
+        self.read_sessions(read).await.map_err(|error| match error {
+            ReadError::Timeout if self.shared.status.borrow().replaying => {
+                FeedError::Read(ReadError::NotReplayed)
+            }
+            error => FeedError::Read(error),
+        })
     }
 
     async fn change_hold(&self, change: HoldChange) -> Result<(), FeedError> {

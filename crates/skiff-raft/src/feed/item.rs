@@ -63,7 +63,7 @@ impl<C> FeedItem<C> {
 }
 
 /// Why a [`Feed`](crate::Feed) could not be opened, read or held.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum FeedError {
     /// The position is no longer in this node's log.
@@ -174,3 +174,5 @@ impl FeedError {
         }
     }
 }
+
+skiff_replica::core::debug_as_display!(FeedError);

@@ -322,11 +322,9 @@ impl Reader {
         let at = self.log.context_of(entry.position(), entry.time);
         let (command, may_be_retry) = match entry.payload {
             Payload::Command(command) => (command, false),
-            Payload::Session(bytes) => match SessionEntry::decode(&bytes) {
-                Ok(
-                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
-                ) => (command, true),
-                _ => return Ok(None),
+            Payload::Session(bytes) => match SessionEntry::command_in(&bytes) {
+                Some(command) => (command, true),
+                None => return Ok(None),
             },
             _ => return Ok(None),
         };

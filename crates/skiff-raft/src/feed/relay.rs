@@ -2,30 +2,39 @@
 //!
 //! The relay is a graceful leader task. Each *run* opens the feed at a hold, delivers the items, and
 //! advances the hold behind them, so the next leader's run continues there. A run ends at its first
-//! failure, and the next one starts after a delay. A full disk may keep the hold from advancing, so
-//! the runs of one node also remember what they have delivered.
+//! failure, and the next one starts after a delay. A hold names only whole commands, and a full disk
+//! may keep it from advancing, so the runs of one node also remember the next item.
 //!
 //! Some failures belong to the node: it has a gap in its feed, or its program cannot decode an item.
 //! The relay then transfers leadership to the next voter in the order of their names. If the leader
 //! chose its successor, two nodes with the same gap could keep choosing each other. No member may
 //! be able to read the item, so a node repeats its transfer for the same item only after minutes.
+//!
+//! The relay never skips an item. If it makes no progress, it [reports](stall) why.
+
+mod delivery;
+mod hold;
+mod stall;
 
 use std::{
     fmt::Display,
     marker::PhantomData,
-    sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use skiff_replica::{Encoded, Index, Snapshots};
-use tokio::time::{Instant, sleep, sleep_until};
+use skiff_replica::{Encoded, Snapshots};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+pub use self::hold::pending_hold_of;
+use self::{delivery::ItemId, stall::Stalls};
 use super::{Cursor, FeedError};
-use crate::{EndSignal, MemberRole, Node, NodeError};
+use crate::{MemberRole, Node, NodeError};
 
-/// The hold advances at most once in this interval, because each advance is a log entry.
-const ADVANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay after a failure. It doubles with each further one, at most this often.
 const FIRST_DELAY: Duration = Duration::from_millis(250);
 const DOUBLINGS_MAX: u32 = 5;
@@ -39,19 +48,18 @@ impl<M: Snapshots> Node<M> {
     ///
     /// `deliver` gets a key with the item, which is the same in each attempt and on every node. The
     /// receiver must ignore a key that it has seen. `deliver` should have a timeout. After an error,
-    /// the relay logs a warning and repeats the item; it never skips one.
+    /// the relay logs a warning and repeats the item; it never skips one. A minute without progress is
+    /// the [condition](crate::Status::conditions) `relay-stuck`, which names the item and the remedy.
     ///
-    /// The first call in a cluster creates the hold at the start of the log. A leader that cannot
-    /// read an item transfers its leadership, so that another voter delivers the item.
+    /// The first call in a cluster creates the hold at the start of the log. After a restore or a
+    /// recovery, the relay continues if no item was pending. If items are lost, it reports that
+    /// condition, and waits until an operator has moved the hold. A leader that cannot read an item
+    /// transfers its leadership, so that another voter delivers the item.
     ///
     /// # Errors
     ///
-    /// - [`FeedError::ForeignCursor`] after a restore or a recovery, because the keys would differ.
-    /// - [`FeedError::Compacted`] if there is no hold, and the log is already compacted.
     /// - [`FeedError::InvalidHold`] for an invalid name, or if the hold was released.
     /// - [`FeedError::Removed`] or [`FeedError::Superseded`] if the node has left its cluster.
-    ///
-    /// After the first two, place the hold with [`hold_feed`](Self::hold_feed).
     #[doc(alias = "outbox")]
     pub async fn relay<T, F, E>(
         &self,
@@ -63,13 +71,50 @@ impl<M: Snapshots> Node<M> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let failures = AtomicU32::new(0);
-        let reached = AtomicU64::new(0);
-        let relay = Relay { node: self, name, deliver, failures, reached, item: PhantomData };
+        let deliver = &deliver;
+        let deliver_each = |batch: Vec<(String, T)>| async move {
+            for (key, item) in batch {
+                deliver(key, item).await?;
+            }
+            Ok::<(), E>(())
+        };
+        self.relay_batches(name, 1, deliver_each).await
+    }
+
+    /// Like [`relay`](Self::relay), but `deliver` gets all pending items at once, up to `max_items`,
+    /// each with its key. The relay never waits for a batch to fill. After an error, it repeats the
+    /// items in batches of half the size, which finds an item that the receiver always rejects.
+    ///
+    /// # Errors
+    ///
+    /// As [`relay`](Self::relay).
+    pub async fn relay_batches<T, F, E>(
+        &self,
+        name: &str,
+        max_items: usize,
+        deliver: impl Fn(Vec<(String, T)>) -> F,
+    ) -> Result<(), FeedError>
+    where
+        T: Encoded,
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let relay = Relay {
+            node: self,
+            name,
+            max_items: max_items.max(1),
+            next_items: AtomicUsize::new(usize::MAX),
+            deliver,
+            failures: AtomicU32::new(0),
+            next: Mutex::default(),
+            stalls: Stalls::new(&self.shared, name),
+            item: PhantomData,
+        };
         tokio::select! {
             biased;
             _ = self.stopped() => Ok(()),
             result = relay.work() => result,
+            never = relay.stalls.report() => match never {},
         }
     }
 }
@@ -77,11 +122,15 @@ impl<M: Snapshots> Node<M> {
 struct Relay<'a, M: Snapshots, T, D> {
     node: &'a Node<M>,
     name: &'a str,
+    max_items: usize,
+    /// A further limit on the next batch, after one that has failed.
+    next_items: AtomicUsize,
     deliver: D,
     /// The failures since the last delivery.
     failures: AtomicU32,
-    /// The index up to which this node's earlier runs have delivered.
-    reached: AtomicU64,
+    /// This node's runs have delivered all items before this one.
+    next: Mutex<ItemId>,
+    stalls: Stalls<'a>,
     item: PhantomData<fn(T)>,
 }
 
@@ -107,7 +156,7 @@ impl<M, T, D, F, E> Relay<'_, M, T, D>
 where
     M: Snapshots,
     T: Encoded,
-    D: Fn(String, T) -> F,
+    D: Fn(Vec<(String, T)>) -> F,
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
@@ -117,16 +166,26 @@ where
                 return end_of(&error);
             }
             match self.ensure_hold().await {
-                Ok(()) => break,
-                Err(error @ (FeedError::Read(_) | FeedError::Write(_))) => self.pause(&error).await,
+                Ok(None) => break,
+                Ok(Some(loss)) => {
+                    self.stalls.awaits_operator(&loss);
+                    self.pause(&loss).await;
+                }
+                Err(error @ (FeedError::Read(_) | FeedError::Write(_) | FeedError::Store(_))) => {
+                    self.pause(&error).await;
+                }
                 Err(error) => return Err(error),
             }
         }
+        self.made_progress();
         let mut last_transfer = None;
         loop {
             match self.node.while_leader_graceful(|_, end| self.run(end)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(Failure::Delivery(reason))) => self.pause(&reason).await,
+                Ok(Err(Failure::Delivery(reason))) => {
+                    self.stalls.refused(&reason);
+                    self.pause(&reason).await;
+                }
                 Ok(Err(Failure::Feed(error))) => {
                     self.recover_from(error, &mut last_transfer).await?
                 }
@@ -135,85 +194,9 @@ where
         }
     }
 
-    /// Creates the hold, unless the cluster has it.
-    async fn ensure_hold(&self) -> Result<(), FeedError> {
-        if self.hold().await?.is_some() {
-            return Ok(());
-        }
-        match self.node.hold_feed(self.name, Cursor::START).await {
-            // Another member may have created the hold meanwhile, from a longer log.
-            Err(FeedError::Compacted { .. }) if self.hold().await?.is_some() => Ok(()),
-            result => result,
-        }
-    }
-
-    /// The hold's cursor. `hold_feed` would replace the hold of an earlier instance, and the receiver
-    /// would then get the old items again, under new keys.
-    async fn hold(&self) -> Result<Option<Cursor>, FeedError> {
-        let hold = self.node.feed_holds().await?.remove(self.name);
-        let instance = self.node.cursor().instance();
-        match hold {
-            Some(cursor) if cursor.instance() != instance => {
-                Err(FeedError::ForeignCursor { cursor, instance })
-            }
-            hold => Ok(hold),
-        }
-    }
-
-    async fn existing_hold(&self) -> Result<Cursor, FeedError> {
-        self.hold().await?.ok_or_else(|| {
-            let reason = format!("the hold {:?} was released while its relay ran", self.name);
-            FeedError::InvalidHold { reason }
-        })
-    }
-
-    async fn advance_hold(&self, cursor: Cursor) -> Result<(), Failure> {
-        // `hold_feed` would create a released hold again.
-        self.existing_hold().await?;
-        Ok(self.node.hold_feed(self.name, cursor).await?)
-    }
-
-    /// Delivers items until the run is asked to end, or fails.
-    async fn run(&self, end: EndSignal) -> Result<(), Failure> {
-        let held = self.existing_hold().await?;
-        let reached = Index(self.reached.load(Relaxed));
-        let mut delivered = Cursor::new(held.instance(), held.index().max(reached));
-        let result = self.deliver_after(&mut delivered, &end).await;
-        self.reached.store(delivered.index().0, Relaxed);
-        // The next run must not repeat what this one has delivered.
-        if delivered != held {
-            let advanced = self.advance_hold(delivered).await;
-            return result.and(advanced);
-        }
-        result
-    }
-
-    /// Moves `delivered` past each command whose items the receiver has confirmed.
-    async fn deliver_after(&self, delivered: &mut Cursor, end: &EndSignal) -> Result<(), Failure> {
-        let mut feed = self.node.feed_from(*delivered).await?;
-        let mut advance_at = None;
-        loop {
-            let next = tokio::select! {
-                biased;
-                () = end.requested() => return Ok(()),
-                () = sleep_until(advance_at.unwrap_or_else(Instant::now)), if advance_at.is_some() => {
-                    self.advance_hold(*delivered).await?;
-                    advance_at = None;
-                    continue;
-                }
-                next = feed.next() => next?.map(|next| next.emitted::<T>()),
-            };
-            // A node that stops drops this run in a moment.
-            let Some(items) = next else { return std::future::pending().await };
-            for (number, item) in items?.into_iter().enumerate() {
-                let key = format!("{}/{number}", feed.cursor());
-                let result = (self.deliver)(key, item).await;
-                result.map_err(|error| Failure::Delivery(error.to_string()))?;
-            }
-            *delivered = feed.cursor();
-            self.failures.store(0, Relaxed);
-            advance_at.get_or_insert_with(|| Instant::now() + ADVANCE_INTERVAL);
-        }
+    fn made_progress(&self) {
+        self.failures.store(0, Relaxed);
+        self.stalls.clear();
     }
 
     /// Returns the error if no attempt on any member can succeed.
@@ -222,21 +205,21 @@ where
         error: FeedError,
         last_transfer: &mut Option<Transfer>,
     ) -> Result<(), FeedError> {
-        match error {
+        let unreadable_through = match error {
             FeedError::ForeignCursor { .. }
             | FeedError::InvalidHold { .. }
             | FeedError::Removed
             | FeedError::Superseded => return Err(error),
-            FeedError::Read(_) | FeedError::Write(_) | FeedError::Store(_) => {
-                self.pause(&error).await;
-            }
-            FeedError::Compacted { .. }
-            | FeedError::HistoryLost { .. }
-            | FeedError::Undecodable { .. }
-            | FeedError::UndecodableItems { .. } => {
-                self.pause(&error).await;
-                self.pass_leadership_on(last_transfer).await;
-            }
+            FeedError::Read(_) | FeedError::Write(_) | FeedError::Store(_) => None,
+            FeedError::Compacted { first, .. } => Some(first.prev()),
+            FeedError::HistoryLost { through: index, .. }
+            | FeedError::Undecodable { index, .. }
+            | FeedError::UndecodableItems { index, .. } => Some(index),
+        };
+        self.stalls.feed_failed(&error, unreadable_through);
+        self.pause(&error).await;
+        if unreadable_through.is_some() {
+            self.pass_leadership_on(last_transfer).await;
         }
         Ok(())
     }

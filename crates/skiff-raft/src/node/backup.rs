@@ -34,8 +34,8 @@ impl<M: Snapshots> Node<M> {
     ///
     /// If the file exists, no leader confirms the commit index, or the snapshot cannot be taken,
     /// read or written.
-    pub async fn backup(&self, to: &Path) -> Result<BackedUp, BackupError> {
-        self.write_backup(to, false).await
+    pub async fn backup(&self, to: impl AsRef<Path>) -> Result<BackedUp, BackupError> {
+        self.write_backup(to.as_ref(), false).await
     }
 
     /// As [`backup`](Self::backup), without a quorum: the file holds the commands that this node
@@ -45,10 +45,10 @@ impl<M: Snapshots> Node<M> {
     ///
     /// As [`backup`](Self::backup). A node that restarted without a quorum has not replayed its
     /// log; use [`recover::backup`](crate::recover::backup) then.
-    pub async fn backup_local(&self, to: &Path) -> Result<BackedUp, BackupError> {
+    pub async fn backup_local(&self, to: impl AsRef<Path>) -> Result<BackedUp, BackupError> {
         let deadline = crate::clock::deadline_after(self.options().command_timeout);
         self.shared().replayed(deadline).await.map_err(SnapshotError::from)?;
-        self.write_backup(to, true).await
+        self.write_backup(to.as_ref(), true).await
     }
 
     /// As [`backup`](Self::backup), to a stream, in bounded memory.

@@ -166,8 +166,10 @@ impl RunningNode {
             // Neither of these nodes may serve its data, so the replica refuses the read.
             _ if self.permits.refuses_reads() => None,
             Consistency::Local | Consistency::AtLeast(_) if self.is_superseded() => None,
-            Consistency::Local => return Ok(self.replayed(until).await?),
-            Consistency::AtLeast(index) => Some(self.replayed(until).await.map(|()| index)?),
+            Consistency::Local => return self.readable(timeout, until).await,
+            Consistency::AtLeast(index) => {
+                Some(self.readable(timeout, until).await.map(|()| index)?)
+            }
             Consistency::Lease => self.permits.lease(),
             Consistency::BoundedStale(ms) => self
                 .permits
@@ -185,11 +187,30 @@ impl RunningNode {
                 Ok(false) => Err(ReadError::Stopped),
                 Err(_) => Err(ReadError::Timeout),
             },
-            None => {
-                let (reply, ready) = reply::channel();
-                let _ended = self.mailbox.request(Request::Read { consistency, timeout, reply });
-                ready.await.unwrap_or(Err(ReadError::Stopped))
-            }
+            None => self.ask_replica(consistency, timeout).await,
         }
+    }
+
+    /// Waits until the node may serve local reads. After a graceful stop, the replica allows them before
+    /// the end of the replay.
+    async fn readable(&self, timeout: Duration, until: Instant) -> Result<(), ReadError> {
+        if !self.status.borrow().replaying {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            replayed = self.replayed(until) => Ok(replayed?),
+            Ok(()) = self.ask_replica(Consistency::Local, timeout) => Ok(()),
+        }
+    }
+
+    async fn ask_replica(
+        &self,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<(), ReadError> {
+        let (reply, ready) = reply::channel();
+        let _ended = self.mailbox.request(Request::Read { consistency, timeout, reply });
+        ready.await.unwrap_or(Err(ReadError::Stopped))
     }
 }

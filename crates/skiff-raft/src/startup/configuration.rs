@@ -70,6 +70,7 @@ pub(super) fn configure(settings: &mut Settings, options: &Options, payload_max:
     settings.reserve_bytes = options.disk_reserve_bytes;
     settings.sessions_max = options.max_sessions;
     settings.sessions_bytes = options.max_session_bytes;
+    settings.key_lifetime = nanos(options.session_timeout);
     settings.snapshots.entries = options.snapshot_after_entries;
     settings.snapshots.bytes = options.snapshot_after_bytes;
     settings.snapshots.rate = options.snapshot_rate;

@@ -23,6 +23,7 @@ use crate::{
     host::hosting::Running,
     options::Options,
     placement::{DriverTask, Placement},
+    session_pool::Pool,
     status::Status,
     telemetry::{EventBus, NodeMetrics, Telemetry},
 };
@@ -130,6 +131,7 @@ impl Parts {
         let driver = Box::pin(Box::new(driver).run(inbox));
         let task = DriverTask { driver, clock, end, workers: workers.clone() };
         let stopper = Stopper { mailbox: mailbox.clone(), ended, workers, runs, timeout };
+        let sessions = Pool::new(options.session_timeout);
         placement.spawn(task, Running { status: watched.clone(), stopper: stopper.clone() });
         RunningNode {
             name,
@@ -145,6 +147,7 @@ impl Parts {
             status: watched,
             watches,
             stopper,
+            sessions,
             bound,
         }
     }

@@ -96,6 +96,8 @@ async fn a_survivor_is_backed_up_and_never_reads_as_empty() {
     let again = builder(&network, root, "a").init().await;
     assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
 
+    // As after a crash, the node does not know how much of its log it had applied.
+    fs::remove_file(root.join("b/STOPPED")).unwrap();
     let impatient = builder(&network, root, "b").command_timeout(Duration::from_millis(50));
     let b = impatient.start().await.unwrap();
     assert_eq!(b.read(Consistency::Local, |_| ()).await, Err(ReadError::NotReplayed));

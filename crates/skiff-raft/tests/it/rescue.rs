@@ -13,8 +13,9 @@ use skiff::{
     Builder, Consistency, Cursor, FeedItem, Host, Node, Status,
     core::{Entry, Index, Position, Write},
     storage::{
-        Done, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence, Recovered,
-        SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, Store, StoreError, Written,
+        Done, FeedStore, Identity, LogReader, LogStore, MemoryPersistence, Opening, Persistence,
+        Recovered, SnapshotMeta, SnapshotSink, SnapshotSource, SnapshotStore, Store, StoreError,
+        Written,
     },
     transport::MemoryNetwork,
 };
@@ -82,6 +83,10 @@ impl LogStore for Part<Box<dyn LogStore>> {
 
     fn reader(&self) -> Arc<dyn LogReader> {
         Arc::new(Part { inner: self.inner.reader(), faults: Arc::clone(&self.faults) })
+    }
+
+    fn feed(&self) -> Arc<dyn FeedStore> {
+        self.inner.feed()
     }
 
     fn identify(&mut self, identity: &Identity) -> Result<(), StoreError> {

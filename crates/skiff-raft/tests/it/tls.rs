@@ -180,11 +180,19 @@ async fn a_client_finds_the_leader_behind_a_load_balancer() {
         leader(&nodes).await.transfer_leadership(Some(name)).await.unwrap();
         assert_eq!(client.command(1).await.unwrap(), count);
     }
-    let sockets = balancer.sockets();
-    for _ in 0..50 {
+    // On a busy machine, an election can make the client look for the leader again.
+    loop {
+        let term = leader(&nodes).await.term();
         client.command(0).await.unwrap();
+        let sockets = balancer.sockets();
+        for _ in 0..50 {
+            client.command(0).await.unwrap();
+        }
+        if nodes.iter().all(|node| node.term() == term) {
+            let message = "the client keeps its connection to the leader";
+            return assert_eq!(balancer.sockets(), sockets, "{message}");
+        }
     }
-    assert_eq!(balancer.sockets(), sockets, "the client keeps its connection to the leader");
 }
 
 /// A network on which only one address is reachable.

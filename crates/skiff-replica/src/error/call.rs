@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Why a command returned no response. Check [`outcome`](Self::outcome) before retrying.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommandError {
     /// This node is not the leader. The command was not applied: send it to the leader.
@@ -49,6 +49,13 @@ pub enum CommandError {
         outcome: Outcome,
         /// The entry's position, if known.
         position: Option<EntryPosition>,
+    },
+    /// The deadline passed while a client could connect to none of its addresses. The command was not
+    /// applied.
+    #[error("the request timed out, because no node is reachable: {reason}")]
+    Unreachable {
+        /// The failure of each address.
+        reason: String,
     },
     /// Leadership was lost after the command was appended. It may still be applied.
     #[error("leadership was lost while replicating entry {position}: it may still be applied")]
@@ -98,6 +105,9 @@ pub enum CommandError {
     /// An earlier attempt was applied, and its response is no longer cached.
     #[error("the command was already applied, but its response is no longer available")]
     ResponseLost,
+    /// The command's key was used for another command. This one was not applied.
+    #[error("the key was already used for another command: give each command a key of its own")]
+    KeyReused,
     /// The operation is not supported. The command was not applied.
     #[error("{what} is not supported")]
     Unsupported {
@@ -117,7 +127,7 @@ pub enum CommandError {
 }
 
 /// Why a read failed. Reads have no effect, so they are always safe to retry.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReadError {
     /// This node is not the leader and knows no leader to ask.
@@ -136,6 +146,12 @@ pub enum ReadError {
     /// The deadline passed.
     #[error("the request timed out")]
     Timeout,
+    /// The deadline passed while a client could connect to none of its addresses.
+    #[error("the request timed out, because no node is reachable: {reason}")]
+    Unreachable {
+        /// The failure of each address.
+        reason: String,
+    },
     /// The connection to the node handling the request was lost.
     #[error("the connection was lost before the response arrived")]
     Disconnected,
@@ -172,13 +188,13 @@ impl CommandError {
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
     #[doc(alias = "err.code")]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => code::NOT_LEADER,
             Self::Busy { .. } => code::BUSY,
             Self::Full { .. } => code::FULL,
             Self::TooLarge { .. } => code::TOO_LARGE,
-            Self::Timeout { .. } => code::TIMEOUT,
+            Self::Timeout { .. } | Self::Unreachable { .. } => code::TIMEOUT,
             Self::LeadershipLost { .. } => code::LEADERSHIP_LOST,
             Self::Disconnected => code::DISCONNECTED,
             Self::Stopped { .. } => code::STOPPED,
@@ -187,9 +203,10 @@ impl CommandError {
             Self::Acknowledged => code::ACKNOWLEDGED,
             Self::SessionsFull { .. } => code::SESSIONS_FULL,
             Self::ResponseLost => code::RESPONSE_LOST,
+            Self::KeyReused => code::KEY_REUSED,
             Self::UpgradeRequired { .. } => code::UPGRADE_REQUIRED,
             Self::Unsupported { .. } => code::UNSUPPORTED,
-            Self::Other(refusal) => &refusal.code,
+            Self::Other(refusal) => code::intern(&refusal.code),
         }
     }
 
@@ -202,6 +219,8 @@ impl CommandError {
             | Self::Full { .. }
             | Self::TooLarge { .. }
             | Self::SessionsFull { .. }
+            | Self::KeyReused
+            | Self::Unreachable { .. }
             | Self::UpgradeRequired { .. }
             | Self::Unsupported { .. } => Outcome::NotApplied,
             Self::LeadershipLost { .. } | Self::Disconnected | Self::Acknowledged => {
@@ -243,17 +262,17 @@ impl ReadError {
     /// The machine-readable error code.
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => code::NOT_LEADER,
             Self::Busy { .. } => code::BUSY,
-            Self::Timeout => code::TIMEOUT,
+            Self::Timeout | Self::Unreachable { .. } => code::TIMEOUT,
             Self::Disconnected => code::DISCONNECTED,
             Self::Stopped => code::STOPPED,
             Self::NotReplayed => code::NOT_REPLAYED,
             Self::Undecodable { .. } => code::UNDECODABLE,
             Self::Unsupported { .. } => code::UNSUPPORTED,
-            Self::Other(refusal) => &refusal.code,
+            Self::Other(refusal) => code::intern(&refusal.code),
         }
     }
 
@@ -288,3 +307,5 @@ fn outcome_hint(outcome: Outcome, position: Option<&EntryPosition>) -> String {
         ),
     }
 }
+
+skiff_core::debug_as_display!(CommandError, ReadError);

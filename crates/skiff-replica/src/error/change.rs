@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Why a membership change failed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
     /// No leader is known, and only a leader can change the membership.
@@ -53,7 +53,7 @@ pub enum ChangeError {
 impl ChangeError {
     /// The machine-readable error code.
     #[must_use]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => code::NOT_LEADER,
             Self::Refused { why, .. } => why.code(),
@@ -61,7 +61,7 @@ impl ChangeError {
             Self::Timeout { .. } => code::TIMEOUT,
             Self::Stopped => code::STOPPED,
             Self::Disconnected => code::DISCONNECTED,
-            Self::Other(refusal) => &refusal.code,
+            Self::Other(refusal) => code::intern(&refusal.code),
         }
     }
 
@@ -88,3 +88,5 @@ impl ChangeError {
         }
     }
 }
+
+skiff_core::debug_as_display!(ChangeError);

@@ -70,6 +70,7 @@ impl From<wire::Refusal> for Refused {
             (code::ACKNOWLEDGED, _) => Self::Acknowledged,
             (code::SESSIONS_FULL, _) => Self::SessionsFull { reason: refusal.message },
             (code::RESPONSE_LOST, _) => Self::ResponseLost,
+            (code::KEY_REUSED, _) => Self::KeyReused,
             (code::UNSUPPORTED, _) => Self::Unsupported { what: refusal.message },
             (code::UPGRADE_REQUIRED, _) => Self::UpgradeRequired { reason: refusal.message },
             (code::NOT_REPLAYED, _) => Self::NotReplayed,
@@ -111,6 +112,7 @@ impl From<Refused> for CommandError {
             Refused::Acknowledged => Self::Acknowledged,
             Refused::SessionsFull { reason } => Self::SessionsFull { reason },
             Refused::ResponseLost => Self::ResponseLost,
+            Refused::KeyReused => Self::KeyReused,
             Refused::UpgradeRequired { reason } => Self::UpgradeRequired { reason },
             Refused::Unsupported { what } => Self::Unsupported { what },
             Refused::Other(refusal) => Self::Other(refusal),
@@ -139,6 +141,7 @@ impl From<Refused> for ReadError {
             | Refused::Acknowledged
             | Refused::UpgradeRequired { .. }
             | Refused::SessionsFull { .. }
+            | Refused::KeyReused
             | Refused::ResponseLost) => Self::Other(Box::new(other.into())),
             Refused::TooLarge { size, limit } => Self::Undecodable {
                 reason: format!("the query is too large: {size} bytes, the limit is {limit}"),

@@ -14,7 +14,7 @@ pub const USUAL_CAUSES: &str = "the usual causes are an `apply` that depends on 
     higher version; and data of one node in the state, which needs a `digest` that omits it";
 
 /// Why a replica cannot start from its persistent state.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The Raft core cannot start.
@@ -149,7 +149,7 @@ pub enum StartError {
 }
 
 /// A fatal error that stopped a replica.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ReplicaError {
     /// The Raft core cannot continue safely.
@@ -283,3 +283,5 @@ impl From<NotMended> for ReplicaError {
         Self::Store { reason: error.reason, damaged: error.damaged }
     }
 }
+
+skiff_core::debug_as_display!(StartError, ReplicaError);

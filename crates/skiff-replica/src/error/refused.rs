@@ -76,6 +76,8 @@ pub enum Refused {
     },
     /// An earlier attempt was applied, and its response is no longer cached.
     ResponseLost,
+    /// The command's key was used for another command.
+    KeyReused,
     /// The leadership transfer failed.
     NotTransferred {
         /// Why the transfer failed.
@@ -161,6 +163,7 @@ impl Refused {
             | Self::TooLarge { .. }
             | Self::SessionExpired
             | Self::SessionsFull { .. }
+            | Self::KeyReused
             | Self::Unsupported { .. }
             | Self::UpgradeRequired { .. }
             | Self::NotReplayed

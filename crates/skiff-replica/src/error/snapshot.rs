@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Why a snapshot or backup request failed. The node's data is unaffected.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The node cannot provide a snapshot.
@@ -56,7 +56,7 @@ pub enum SnapshotError {
 impl SnapshotError {
     /// The machine-readable error code.
     #[must_use]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::Refused { why, .. } => why.code(),
             Self::NotLeader { .. } => code::NOT_LEADER,
@@ -65,7 +65,7 @@ impl SnapshotError {
             Self::Disconnected => code::DISCONNECTED,
             Self::Stopped => code::STOPPED,
             Self::Unsupported { .. } => code::UNSUPPORTED,
-            Self::Other(refusal) => &refusal.code,
+            Self::Other(refusal) => code::intern(&refusal.code),
         }
     }
 
@@ -92,3 +92,5 @@ impl SnapshotError {
         }
     }
 }
+
+skiff_core::debug_as_display!(SnapshotError);

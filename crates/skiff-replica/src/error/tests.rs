@@ -30,6 +30,7 @@ fn reasons() -> Vec<(Refused, Outcome)> {
         (Refused::SessionExpired, NotApplied),
         (Refused::Acknowledged, Unknown),
         (Refused::SessionsFull { reason: reason() }, NotApplied),
+        (Refused::KeyReused, NotApplied),
         (Refused::ResponseLost, AppliedResponseLost),
         (Refused::NotTransferred { why: TransferFailure::NotTaken }, Unknown),
         (Refused::NotTransferred { why: TransferFailure::Silent }, NotApplied),

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Why a leadership transfer failed. The current leader accepts commands again.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransferError {
     /// This node is not the leader: send the request to the leader.
@@ -56,7 +56,7 @@ impl TransferError {
     /// The machine-readable error code.
     #[must_use]
     #[doc(alias = "ENOTLEADER")]
-    pub fn code(&self) -> &str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => code::NOT_LEADER,
             Self::NotTransferred { why } => transfer_code(*why),
@@ -65,7 +65,7 @@ impl TransferError {
             Self::Disconnected => code::DISCONNECTED,
             Self::Stopped => code::STOPPED,
             Self::Unsupported { .. } => code::UNSUPPORTED,
-            Self::Other(refusal) => &refusal.code,
+            Self::Other(refusal) => code::intern(&refusal.code),
         }
     }
 
@@ -92,3 +92,5 @@ impl TransferError {
         }
     }
 }
+
+skiff_core::debug_as_display!(TransferError);

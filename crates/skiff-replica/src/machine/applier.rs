@@ -399,6 +399,11 @@ impl<M: Snapshots> Applier<M> {
             }
         }
         self.unexecuted.extend(answers.iter().filter(|one| !one.executed).map(|one| one.index));
+        for (index, _) in &emitted {
+            if let Ok(at) = entries.binary_search_by_key(index, |entry| entry.index) {
+                self.sessions.add_items(entries[at].position());
+            }
+        }
         self.emitted.extend(emitted);
         for index in rejected {
             // The entries are consecutive, and follow the applied index.
@@ -418,7 +423,10 @@ impl<M: Snapshots> Applier<M> {
         for entry in stored.iter().filter(|entry| entry.index > self.sessions_at) {
             let index = entry.index;
             self.strictness.pass(entry);
-            self.emitted.extend(self.replay.take_items(index).map(|items| (index, items)));
+            if let Some(items) = self.replay.take_items(index) {
+                self.emitted.push((index, items));
+                self.sessions.add_items(entry.position());
+            }
             let is_executed = self.replay.update(&mut self.sessions, entry);
             if !is_executed.map_err(|error| ApplyError { index, cause: error.into() })? {
                 self.unexecuted.push(index);

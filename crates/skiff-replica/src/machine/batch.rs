@@ -66,9 +66,13 @@ impl From<Verdict> for Result<Bytes, Refused> {
             Verdict::Answered(response) => Ok(response),
             Verdict::Execute | Verdict::ResponseLost => Err(Refused::ResponseLost),
             Verdict::Acknowledged => Err(Refused::Acknowledged),
+            Verdict::KeyReused => Err(Refused::KeyReused),
             Verdict::Expired => Err(Refused::SessionExpired),
             Verdict::TooMany { sessions } => Err(Refused::SessionsFull {
-                reason: format!("the limit of {sessions} sessions is reached"),
+                reason: format!(
+                    "the limit of {sessions} sessions is reached, and each remembered key counts \
+                     as one: raise the limit, or shorten the session timeout"
+                ),
             }),
         }
     }
@@ -464,6 +468,10 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             // session by the ID that the client chose, up to the log time `until`.
             SessionEntry::Single { session, until, limits, command } => {
                 (session, 1, command, self.sessions.admit_single(session, until, time, limits))
+            }
+            SessionEntry::Keyed { key, limits, command } => {
+                let verdict = self.sessions.admit_keyed(key, time, limits);
+                (key.session, key.fingerprint, command, verdict)
             }
         };
         // A retry gets the cached response, if there is one. Every other verdict is a refusal.

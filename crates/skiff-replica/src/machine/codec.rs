@@ -164,6 +164,11 @@ pub(super) fn digest_state<T: Serialize + Sync>(state: &T) -> Result<StateDigest
     Ok(digest.expect("set by the successful attempt"))
 }
 
+/// Hashes a command, whatever the order of its maps and sets.
+pub(super) fn fingerprint<T: Serialize>(command: &T) -> Result<u64> {
+    hasher::fingerprint(command, Limits::INLINE)
+}
+
 /// Decodes the state of a state machine.
 pub(super) fn decode_state<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
     decode_within(bytes, Limits::STATE.stored(), false)

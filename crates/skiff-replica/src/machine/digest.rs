@@ -107,6 +107,11 @@ impl ValueHash {
         Self { whole, outline, is_empty: false }
     }
 
+    /// The hash that covers the whole value.
+    pub(crate) const fn whole(self) -> u64 {
+        self.whole
+    }
+
     /// Marks a value that, in a field, counts for the whole state as if the field were absent.
     #[must_use]
     pub const fn empty_if(self, is_empty: bool) -> Self {

@@ -77,6 +77,12 @@ pub trait Encoded: Sized + Send + 'static {
         self.encode()
     }
 
+    /// A hash that equal values share even if their encodings differ. `None` if the encoding will do.
+    #[doc(hidden)]
+    fn fingerprint(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether these bytes use an extended form, which nodes of feature level 2 fail to decode.
     #[doc(hidden)]
     fn is_extended(bytes: &Bytes) -> bool {
@@ -93,6 +99,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
         // Encoding runs `Deserialize` too, whose panic must not stop the node that responds.
         let bytes = catch(|| codec::encode(self).map_err(MachineError::new));
         bytes.map(Bytes::from).map_err(Malformed::new)
+    }
+
+    fn fingerprint(&self) -> Option<u64> {
+        // Encoding reports a failure of `Serialize`.
+        catch(|| codec::fingerprint(self).map_err(MachineError::new)).ok()
     }
 
     fn encode_as_response(&self, verify: bool) -> Result<Bytes, Malformed> {

@@ -86,12 +86,7 @@ impl Replay {
 pub(super) fn command_of(entry: &Entry) -> Option<Bytes> {
     match &entry.payload {
         Payload::Command(command) => Some(command.clone()),
-        Payload::Session(bytes) => match SessionEntry::decode(bytes).ok()? {
-            SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. } => {
-                Some(command)
-            }
-            _ => None,
-        },
+        Payload::Session(bytes) => SessionEntry::command_in(bytes),
         _ => None,
     }
 }

@@ -94,7 +94,8 @@ impl Replica {
                 let in_session = matches!(proposal, Proposal::Session(_));
                 // An entry that opens a session carries this leader's limits, so that all nodes
                 // enforce the same ones.
-                let payload = proposal.into_payload(cx.local.session_limits());
+                let key_lifetime = cx.local.settings.key_lifetime;
+                let payload = proposal.into_payload(cx.local.session_limits(), key_lifetime);
                 // If the core rejects the entry, it reports that later as an output for this token.
                 if let Some(position) = member.append(token, payload, &cx.local) {
                     // The entry counts against the free space even before it is written.

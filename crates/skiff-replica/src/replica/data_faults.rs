@@ -1,11 +1,12 @@
 //! Dispatches the findings about corrupt data.
 
-use skiff_core::Index;
+use skiff_core::{Index, Position};
 
 use super::Replica;
 use crate::{
     data_fault::{FinalState, RescueStatus},
     error::ReplicaError,
+    requests::Replay,
 };
 
 impl Replica {
@@ -60,8 +61,16 @@ impl Replica {
             result,
             Ok(()) | Err(ReplicaError::Unreadable { .. } | ReplicaError::Store { .. })
         );
-        if is_state_sound && let Some(member) = self.phase.member() {
-            self.final_state = Some(Box::new(self.snapshots.final_state(member, &self.cx)));
+        let Some(member) = self.phase.member().filter(|_| is_state_sound) else { return };
+        let mut state = self.snapshots.final_state(member, &self.cx);
+        // An unfinished replay may lack entries that an earlier run has served. A sole voter needs
+        // no record, because it is its own quorum.
+        let has_served = self.replay.as_ref().is_none_or(Replay::is_readable);
+        let needs_peers = !member.raft.membership().has_quorum(|id| id == self.cx.local.id());
+        if result.is_ok() && has_served && needs_peers {
+            let index = member.submitted().max(member.stored());
+            state.stopped_at = member.raft.term_at(index).map(|term| Position { term, index });
         }
+        self.final_state = Some(Box::new(state));
     }
 }

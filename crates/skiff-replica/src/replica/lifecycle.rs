@@ -227,6 +227,9 @@ impl Replica {
         let members = raft.committed_membership().1.clone();
         let mut member = Box::new(Member::new(raft, machine, local));
         self.retention.start(&mut member, &mut self.cx);
+        if let Some(replay) = &mut self.replay {
+            replay.start(&mut member.raft, &self.cx.local);
+        }
         self.transition(Phase::Member(member));
         // Peers that were accepted before now could not be checked against this membership.
         self.reject_misnamed();

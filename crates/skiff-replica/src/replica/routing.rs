@@ -118,7 +118,13 @@ impl Replica {
                 None if !is_remote(token) => self.cx.refuse_stopped(token),
                 leader => self.cx.refuse(token, Refused::NotLeader { leader }),
             }
-        } else if !self.needs_replay(&operation) {
+        } else {
+            self.serve_once_replayed(token, operation);
+        }
+    }
+
+    fn serve_once_replayed(&mut self, token: Token, operation: Operation) {
+        if !self.needs_replay(&operation) {
             self.serve(token, operation);
         } else if let Phase::Exiting(..) = self.phase {
             // The core is gone, so the replay will never finish.
@@ -132,12 +138,14 @@ impl Replica {
     fn needs_replay(&self, operation: &Operation) -> bool {
         // A node that repairs its log or has lost its data refuses such requests instead of
         // deferring them.
-        self.is_replaying()
-            && !self.is_repairing()
+        let Some(replay) = &self.replay else { return false };
+        !self.is_repairing()
             && !self.bootstrap.is_lost()
             && match operation {
                 Operation::Snapshot => !matches!(self.phase, Phase::New),
                 Operation::Backup(read) => read.is_local(),
+                // Without a core, the state no longer advances.
+                _ if replay.is_readable() && self.raft().is_some() => false,
                 operation => matches!(
                     operation.consistency(),
                     Some(Consistency::Local | Consistency::AtLeast(_))
@@ -153,10 +161,14 @@ impl Replica {
         let links = self.cx.links();
         let done =
             self.replay.take_if(|replay| replay.is_complete(&member.raft, applied, stored, links));
-        let Some(replay) = done else { return };
-        for token in replay.into_waiting() {
+        let released = match (done, &mut self.replay) {
+            (Some(replay), _) => replay.into_waiting(),
+            (None, Some(replay)) => replay.release_reads(applied.max(stored)),
+            (None, None) => return,
+        };
+        for token in released {
             if let Some(operation) = self.cx.requests.deferred_operation(token) {
-                self.serve(token, operation);
+                self.serve_once_replayed(token, operation);
             }
         }
     }
@@ -386,10 +398,12 @@ impl Replica {
 
     /// Handles a request that needs a leader while none is known.
     pub(super) fn defer_or_refuse(&mut self, token: Token, operation: Operation) {
-        // Changes of the membership and of feed holds are forwarded even if forwarding is off.
-        let may_wait =
-            matches!(operation, Operation::Change(_) | Operation::Command(Proposal::Hold(_)))
-                || self.may_await_leader(token);
+        let is_always_forwarded = match &operation {
+            Operation::Change(_) => true,
+            Operation::Command(proposal) => proposal.is_always_forwarded(token),
+            _ => false,
+        };
+        let may_wait = is_always_forwarded || self.may_await_leader(token);
         if !may_wait || matches!(self.phase, Phase::New | Phase::Exiting(..)) {
             return self.cx.refuse(token, Refused::NotLeader { leader: None });
         }

@@ -28,8 +28,8 @@ impl Requests {
         local.settings.forward && self.has_hops_left(token, local)
     }
 
-    /// Like [`may_forward`](Self::may_forward), but changes of feed holds are always forwarded, as
-    /// are the commands of a client that asks for it.
+    /// Like [`may_forward`](Self::may_forward), but some proposals are
+    /// [always forwarded](Proposal::is_always_forwarded), as are the commands of a client that asks for it.
     pub(crate) fn may_forward_proposal(
         &self,
         token: Token,
@@ -37,7 +37,7 @@ impl Requests {
         local: &Local,
     ) -> bool {
         let must_forward = || self.origins.get(&token).is_some_and(|origin| origin.must_forward);
-        (local.settings.forward || must_forward() || matches!(proposal, Proposal::Hold(_)))
+        (local.settings.forward || must_forward() || proposal.is_always_forwarded(token))
             && self.has_hops_left(token, local)
     }
 

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use skiff_core::{Change, Entry, Membership, Node, NodeId, Raft, Token};
-use skiff_transport::Fitness;
+use skiff_transport::{Fitness, SessionAsk};
 
 use crate::{
     error::{Outcome, Refused},
     input::LocalCommand,
-    level::{EXTENDED_ENCODING, FEED_HOLDS},
+    level::{EXTENDED_ENCODING, FEED_HOLDS, KEYS},
     local::Local,
     log_io::{Space, WriteRefusal},
     peers::{Links, Peers},
@@ -148,7 +148,11 @@ fn old_release(
     local: &Local,
 ) -> Option<String> {
     let level = missing_level(proposal, members, local)?;
-    let action = if level == FEED_HOLDS { "hold the feed" } else { "decode this command" };
+    let action = match level {
+        FEED_HOLDS => "hold the feed",
+        KEYS => "remember the key of a command",
+        _ => "decode this command",
+    };
     let is_old = |(id, node): &(&NodeId, &Node)| peers.feature_level(**id, node, local) < level;
     let (_, Node { name, .. }) = members.nodes.iter().find(is_old)?;
     Some(format!(
@@ -161,6 +165,9 @@ fn old_release(
 fn missing_level(proposal: &Proposal, members: &Membership, local: &Local) -> Option<u32> {
     if let Proposal::Hold(_) = proposal {
         return (members.level < FEED_HOLDS).then_some(FEED_HOLDS);
+    }
+    if let Proposal::Session(SessionAsk::Keyed { .. }) = proposal {
+        return (members.level < KEYS).then_some(KEYS);
     }
     (members.level < EXTENDED_ENCODING && (local.settings.is_extended)(proposal.command()?))
         .then_some(EXTENDED_ENCODING)

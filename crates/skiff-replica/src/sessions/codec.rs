@@ -7,7 +7,8 @@ use skiff_core::LogTime;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    CachedResponse, ClusterSecret, Holds, Limits, Rejections, Session, SessionId, Sessions,
+    CachedResponse, ClusterSecret, Holds, ItemRecord, Limits, Rejections, Session, SessionId,
+    Sessions,
 };
 use crate::types::Malformed;
 
@@ -19,15 +20,21 @@ const WITH_HOLDS: u8 = 2;
 const WITH_REJECTIONS: u8 = 3;
 /// The version that has the cluster's secret, and then a table of one of the earlier versions.
 const WITH_SECRET: u8 = 4;
+/// The version that has the record of items, and then a table of one of the earlier versions.
+const WITH_ITEMS: u8 = 5;
 const LOST: u8 = 0;
 const RESPONSE: u8 = 1;
 
 impl Sessions {
     /// Encodes the version, the limits, the count, each session in ID order and any feed holds, all
-    /// little-endian. The secret and a record of rejections come first.
+    /// little-endian. The record of items, the secret and the record of rejections come first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
+        if let Some(record) = &self.items {
+            out.put_u8(WITH_ITEMS);
+            record.put(&mut out);
+        }
         if let Some(secret) = &self.secret {
             out.put_u8(WITH_SECRET);
             secret.put(&mut out);
@@ -68,6 +75,11 @@ impl Sessions {
         }
         let mut from = bytes;
         let malformed = || Malformed::new("the session table is truncated, too long or unsorted");
+        let mut items = None;
+        if let Some(rest) = from.strip_prefix(&[WITH_ITEMS]) {
+            from = rest;
+            items = Some(ItemRecord::take(&mut from).ok_or_else(malformed)?);
+        }
         let mut secret = None;
         if let Some(rest) = from.strip_prefix(&[WITH_SECRET]) {
             from = rest;
@@ -82,11 +94,11 @@ impl Sessions {
         if !matches!(version, VERSION | WITH_HOLDS) {
             return Err(Malformed::new(format!(
                 "the session table has version {version}, but this release supports up to \
-                 {WITH_SECRET}"
+                 {WITH_ITEMS}"
             )));
         }
         let all = Self::take(&mut from, version).filter(|_| from.is_empty());
-        Ok(Self { rejections, secret, ..all.ok_or_else(malformed)? })
+        Ok(Self { rejections, secret, items, ..all.ok_or_else(malformed)? })
     }
 
     /// The header of every snapshot except the initial one: an 8-byte length and the encoded table.

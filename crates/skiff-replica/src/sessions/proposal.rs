@@ -1,11 +1,11 @@
 //! Proposals, and the log entries of client sessions.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use skiff_core::{LogTime, Payload};
+use skiff_core::{LogTime, Payload, Token};
 use skiff_transport::{Ask, SessionAsk};
 
 use super::{HoldChange, SessionId};
-use crate::types::Malformed;
+use crate::types::{Malformed, is_remote};
 
 const MILLISECOND: u64 = 1_000_000;
 /// The maximum idle timeout, one day. Sessions are never evicted, so abandoned ones must expire.
@@ -31,12 +31,7 @@ impl Proposal {
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Command(command) => command.len(),
-            Self::Session(
-                SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
-            ) => COMMAND_HEADER_BYTES + command.len(),
-            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. }) => {
-                COMMAND_HEADER_BYTES
-            }
+            Self::Session(ask) => COMMAND_HEADER_BYTES + ask.command().map_or(0, Bytes::len),
             Self::Digest => 0,
             Self::Hold(change) => change.encode().len(),
         }
@@ -45,18 +40,24 @@ impl Proposal {
     /// The state machine command that it contains, if any.
     pub(crate) const fn command(&self) -> Option<&Bytes> {
         match self {
-            Self::Command(command)
-            | Self::Session(
-                SessionAsk::Command { command, .. } | SessionAsk::Single { command, .. },
-            ) => Some(command),
-            Self::Session(SessionAsk::Begin { .. } | SessionAsk::End { .. })
-            | Self::Digest
-            | Self::Hold(_) => None,
+            Self::Command(command) => Some(command),
+            Self::Session(ask) => ask.command(),
+            Self::Digest | Self::Hold(_) => None,
         }
     }
 
-    /// Builds the entry's payload, adding the leader's session limits.
-    pub(crate) fn into_payload(self, limits: Limits) -> Payload {
+    /// Whether a follower forwards this request even if forwarding is off. A remote client is
+    /// redirected instead, because it can reach the leader by itself.
+    pub(crate) fn is_always_forwarded(&self, token: Token) -> bool {
+        match self {
+            Self::Hold(_) => true,
+            Self::Session(_) => !is_remote(token),
+            Self::Command(_) | Self::Digest => false,
+        }
+    }
+
+    /// Builds the entry's payload, adding the leader's session limits and its lifetime of keys.
+    pub(crate) fn into_payload(self, limits: Limits, key_lifetime: u64) -> Payload {
         let ask = match self {
             Self::Command(command) => return Payload::Command(command),
             Self::Session(ask) => ask,
@@ -73,6 +74,15 @@ impl Proposal {
             SessionAsk::Single { key, until, command } => SessionEntry::Single {
                 session: SessionId::drawn(key),
                 until: LogTime(until),
+                limits,
+                command,
+            },
+            SessionAsk::Keyed { key, fingerprint, command } => SessionEntry::Keyed {
+                key: KeyUse {
+                    session: SessionId::drawn(key),
+                    fingerprint,
+                    lifetime: key_lifetime.clamp(MILLISECOND, IDLE_TIMEOUT_MAX),
+                },
                 limits,
                 command,
             },
@@ -143,12 +153,34 @@ pub enum SessionEntry {
         /// The command.
         command: Bytes,
     },
+    /// A command with the caller's key.
+    Keyed {
+        /// The key.
+        key: KeyUse,
+        /// The leader's limits.
+        limits: Limits,
+        /// The command.
+        command: Bytes,
+    },
+}
+
+/// The key of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyUse {
+    /// The hash of the key, which names the session that records the command.
+    pub session: SessionId,
+    /// The hash of the command.
+    pub fingerprint: u64,
+    /// How long the key is remembered if this is its first use, in nanoseconds of log time.
+    pub lifetime: u64,
 }
 
 const BEGIN: u8 = 1;
 const COMMAND: u8 = 2;
 const END: u8 = 3;
 const SINGLE: u8 = 4;
+/// The tags between belong to holds, environments and rejections.
+const KEYED: u8 = 10;
 /// The size of the fields that precede the command in a `Command` entry.
 const COMMAND_HEADER_BYTES: usize = 17;
 
@@ -182,8 +214,29 @@ impl SessionEntry {
                 }
                 out.put_slice(command);
             }
+            Self::Keyed { key, limits, command } => {
+                let KeyUse { session, fingerprint, lifetime } = *key;
+                let numbers = [session.0, fingerprint, lifetime, limits.sessions, limits.bytes];
+                out.reserve(1 + size_of_val(&numbers) + command.len());
+                out.put_u8(KEYED);
+                for number in numbers {
+                    out.put_u64_le(number);
+                }
+                out.put_slice(command);
+            }
         }
         out.freeze()
+    }
+
+    /// The state machine's command in the payload of a `session` entry, if it has one.
+    #[must_use]
+    pub fn command_in(bytes: &Bytes) -> Option<Bytes> {
+        match Self::decode(bytes).ok()? {
+            Self::Command { command, .. }
+            | Self::Single { command, .. }
+            | Self::Keyed { command, .. } => Some(command),
+            Self::Begin { .. } | Self::End { .. } => None,
+        }
     }
 
     /// Decodes an entry.
@@ -201,6 +254,7 @@ impl SessionEntry {
             Some(Self::Single { session, until, limits, .. }) => {
                 Ok(Self::Single { session, until, limits, command: from })
             }
+            Some(Self::Keyed { key, limits, .. }) => Ok(Self::Keyed { key, limits, command: from }),
             Some(entry) if from.is_empty() => Ok(entry),
             Some(_) => Err(Malformed::new("trailing bytes in a session entry")),
             None => Err(Malformed::new("unknown kind of session entry")),
@@ -228,6 +282,12 @@ fn take(from: &mut Bytes) -> Option<Option<SessionEntry>> {
             let until = LogTime(number()?);
             let limits = Limits { sessions: number()?, bytes: number()? };
             SessionEntry::Single { session, until, limits, command: Bytes::new() }
+        }
+        KEYED => {
+            let session = SessionId(number()?);
+            let key = KeyUse { session, fingerprint: number()?, lifetime: number()? };
+            let limits = Limits { sessions: number()?, bytes: number()? };
+            SessionEntry::Keyed { key, limits, command: Bytes::new() }
         }
         _ => return Some(None),
     }))

@@ -144,8 +144,8 @@ fn session_tables_round_trip_through_bytes() {
     }
     let long = [&bytes[..], &[0]].concat();
     assert!(Sessions::decode(&long).is_err());
-    let newer = [&[5], &bytes[1..]].concat();
-    assert!(Sessions::decode(&newer).unwrap_err().reason.contains("version 5"));
+    let newer = [&[6], &bytes[1..]].concat();
+    assert!(Sessions::decode(&newer).unwrap_err().reason.contains("version 6"));
 }
 
 #[test]

@@ -237,6 +237,7 @@ impl Snapshots {
             is_stub: newest.is_stub(),
             unsaved: is_unsaved.then(|| rescue.cause.clone()),
             was_displaced: rescue.is_displaced(),
+            stopped_at: None,
         }
     }
 

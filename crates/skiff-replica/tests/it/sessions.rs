@@ -273,8 +273,11 @@ fn failed_try_not_remembered() {
     let leader = world.elect();
     let session = begins(&mut world, &leader, 60_000);
     let follower = followers(&world, &leader).remove(0);
+    world.cut(&follower, &leader);
+    world.run(SECOND);
     let refused = gives(&mut world, &follower, session, 1, 5);
-    assert!(matches!(refused, Answer::Refused(Refused::NotLeader { .. })), "{refused:?}");
+    let Answer::Refused(refused) = refused else { panic!("{refused:?}") };
+    assert_eq!(refused.outcome(), skiff_replica::Outcome::NotApplied, "{refused:?}");
     assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     assert_eq!(gives(&mut world, &leader, session, 1, 5), Answer::Encoded(bytes(5)));
     assert_eq!(world.value(&leader), 5);

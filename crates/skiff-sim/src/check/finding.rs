@@ -5,7 +5,7 @@ use thiserror::Error;
 use crate::failure::Failure;
 
 /// A problem that [`Check`](crate::Check) found in a state machine.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Finding {
     /// Two instances returned different responses to the same sequence of commands.
@@ -118,7 +118,7 @@ pub enum Finding {
 }
 
 /// The likely cause of nondeterminism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Cause {
     /// The same content appears in a different order, which suggests iteration over a hash map.
@@ -145,3 +145,5 @@ impl Cause {
         }
     }
 }
+
+skiff_replica::core::debug_as_display!(Finding, Cause);

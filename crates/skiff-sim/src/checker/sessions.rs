@@ -1,12 +1,14 @@
 //! Each session command is executed once, never after a higher-numbered one, and never in an
 //! expired session. Sessions expire on time, responses match the execution, and all nodes have the
-//! same tables.
+//! same tables. A key executes one command while it is remembered, and refuses any other.
 //!
 //! The checker is an independent model that tracks the entries in log order, with their outcomes.
 
 use std::collections::BTreeMap;
 
-use skiff_replica::{Answer, Index, LogTime, Refused, SessionEntry, SessionId, Term, core::Entry};
+use skiff_replica::{
+    Answer, Index, KeyUse, LogTime, Refused, SessionEntry, SessionId, Term, core::Entry,
+};
 
 use crate::{
     failure::{Verdict, must},
@@ -76,7 +78,9 @@ impl Sessions {
             return Ok(());
         }
         self.newest = entry.index;
-        if let SessionEntry::Begin { limits, .. } | SessionEntry::Single { limits, .. } = operation
+        if let SessionEntry::Begin { limits, .. }
+        | SessionEntry::Single { limits, .. }
+        | SessionEntry::Keyed { limits, .. } = operation
         {
             self.loses_responses |= limits.bytes < RESPONSE_BYTES_BOUND;
         }
@@ -97,16 +101,8 @@ impl Sessions {
                 // attempt after the deadline finds no session, so `command` requires a rejection.
                 let remaining = until.0.checked_sub(entry.time.0);
                 if let (Some(timeout), false) = (remaining, self.alive.contains_key(session)) {
-                    self.alive.retain(|_, one| one.is_live_at(entry.time));
-                    if self.alive.len() as u64 >= limits.sessions {
-                        self.full += 1;
-                        let is_refused = matches!(answer.result, Err(Refused::SessionsFull { .. }));
-                        return must(is_refused, || {
-                            format!(
-                                "a session over the limit of {} got {answer:?}",
-                                limits.sessions
-                            )
-                        });
+                    if let Some(verdict) = self.check_limit(entry, limits.sessions, answer) {
+                        return verdict;
                     }
                     self.alive.insert(*session, Alive { timeout, used: entry.time, number: 0 });
                 }
@@ -115,7 +111,42 @@ impl Sessions {
                 }
                 self.command(entry, *session, 1, answer)
             }
+            SessionEntry::Keyed { key, limits, .. } => {
+                self.keyed(entry, *key, limits.sessions, answer)
+            }
         }
+    }
+
+    /// At the session limit, checks that a command which needs a new session is refused.
+    fn check_limit(&mut self, entry: &Entry, limit: u64, answer: &Answer) -> Option<Verdict> {
+        self.alive.retain(|_, one| one.is_live_at(entry.time));
+        if (self.alive.len() as u64) < limit {
+            return None;
+        }
+        self.full += 1;
+        let is_refused = matches!(answer.result, Err(Refused::SessionsFull { .. }));
+        Some(must(is_refused, || format!("a session over the limit of {limit} got {answer:?}")))
+    }
+
+    /// Checks a command with a key. Keys outlast every run.
+    fn keyed(&mut self, entry: &Entry, key: KeyUse, limit: u64, answer: &Answer) -> Verdict {
+        let KeyUse { session, fingerprint, lifetime } = key;
+        match self.alive.get(&session) {
+            Some(first) if first.number != fingerprint => {
+                return must(answer.result == Err(Refused::KeyReused), || {
+                    format!("another command with the key {session:?} got {answer:?}")
+                });
+            }
+            Some(_) => {}
+            None => {
+                if let Some(verdict) = self.check_limit(entry, limit, answer) {
+                    return verdict;
+                }
+                self.alive
+                    .insert(session, Alive { timeout: lifetime, used: entry.time, number: 0 });
+            }
+        }
+        self.command(entry, session, fingerprint, answer)
     }
 
     /// Checks that a new session is accepted if and only if fewer than `limit` sessions are live.

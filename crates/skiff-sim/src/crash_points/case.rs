@@ -17,7 +17,7 @@ pub struct Case {
 }
 
 /// The error for an invalid case name.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[error("unknown crash point {0:?}; expected a name such as elect/n0/job12/k/10ms")]
 pub struct UnknownCase(pub String);
 
@@ -44,6 +44,8 @@ fn parse(text: &str) -> Option<Case> {
     let cut = PowerCut { spot: spot.parse().ok()?, choice: choice.parse().ok()?, down };
     Some(Case { script: script.to_owned(), cut })
 }
+
+skiff_replica::core::debug_as_display!(UnknownCase);
 
 #[cfg(test)]
 mod tests {

@@ -710,6 +710,12 @@ mutants! {
     /// The held entries before a corrupt one are compacted with it.
     HeldFeedNotSalvaged("held-feed-not-salvaged", Scenario("data-faults"), "holds", "",
         "A sole node loses intact items with a corrupt one."),
+    /// A key does not remember which command has used it.
+    KeyFitsAnyCommand("key-fits-any-command", Clusters, "sessions", "",
+        "A second command with a key gets the response of the first, and never executes."),
+    /// A repetition of a key executes its command again.
+    KeyForgotten("key-forgotten", Clusters, "sessions", "",
+        "A retried request takes effect twice."),
     /// A node with a stub starts without its state machine's data.
     LostStateIgnored("lost-state-ignored", Script("refetch"), "snapshots", "",
         "The state machine is restored from a snapshot without content."),

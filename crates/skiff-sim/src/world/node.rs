@@ -76,6 +76,7 @@ pub(crate) struct History {
     pub(crate) starts: u64,
     /// How often the data directory was wiped.
     pub(crate) wipes: u64,
+    stopped: Option<StopRecord>,
     /// Whether the node has ever known that it is a member.
     pub(crate) has_been_member: bool,
     /// Whether it had unrepairable data loss and is not yet a voter again.
@@ -240,7 +241,29 @@ impl Node {
         let address = cx.network.address(node);
         let starts = *starts;
         let wipes = *wipes;
-        Launcher { plan, workload, settings, node, address, now, starts, wipes, instance: None }
+        let is_previous = |it: &StopRecord| it.starts + 1 == starts && it.wipes == wipes;
+        let stopped_at = self.history.stopped.filter(is_previous).map(|it| it.applied);
+        let instance = None;
+        Launcher {
+            plan,
+            workload,
+            settings,
+            node,
+            address,
+            now,
+            starts,
+            wipes,
+            instance,
+            stopped_at,
+        }
+    }
+
+    /// Stands in for the store's record of a graceful stop.
+    pub(crate) fn record_stop(&mut self) {
+        let state = self.process.as_mut().and_then(|process| process.replica.take_final_state());
+        let History { starts, wipes, .. } = self.history;
+        let applied = state.and_then(|state| state.stopped_at);
+        self.history.stopped = applied.map(|applied| StopRecord { starts, wipes, applied });
     }
 
     pub(crate) fn record_applied(&mut self) {
@@ -322,4 +345,12 @@ impl Node {
         self.history.gaps = None;
         cx.activity.identities_lost += 1;
     }
+}
+
+/// The last entry that a node had applied at a graceful stop, and the run that has stopped.
+#[derive(Clone, Copy, Debug)]
+struct StopRecord {
+    starts: u64,
+    wipes: u64,
+    applied: Position,
 }

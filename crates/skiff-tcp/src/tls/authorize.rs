@@ -39,6 +39,7 @@ const fn required_role(ask: &Ask) -> Role {
         | Ask::SetDrained(_)
         | Ask::DiscardReplica { .. }
         | Ask::Snapshot
+        | Ask::Hold(_)
         | Ask::Backup { .. }
         | Ask::Compare => Role::Admin,
         _ => Role::Peer,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 /// Why TLS credentials cannot be loaded. Messages never contain key material.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// A file cannot be read.
@@ -63,3 +63,5 @@ impl TlsError {
         Self::Invalid { path: path.into(), reason: reason.to_string(), depends_on_clock: false }
     }
 }
+
+skiff_transport::debug_as_display!(TlsError);

@@ -66,7 +66,7 @@ pub struct Identity {
 }
 
 /// Why a text is not an [`Identity`].
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum IdentityError {
     /// The URI has another form.
@@ -135,6 +135,8 @@ impl FromStr for Identity {
         Self::new(&decode(cluster)?, role.parse()?, &decode(name)?)
     }
 }
+
+skiff_transport::debug_as_display!(IdentityError);
 
 #[cfg(test)]
 mod tests {

@@ -148,6 +148,28 @@ pub enum SessionAsk {
         /// The command.
         command: Bytes,
     },
+    /// Runs a command unless the cluster remembers its key. Needs feature level 8.
+    Keyed {
+        /// The hash of the caller's key, with the highest bit set.
+        key: u64,
+        /// The hash of the command. Never zero.
+        fingerprint: u64,
+        /// The command.
+        command: Bytes,
+    },
+}
+
+impl SessionAsk {
+    /// The state machine's command, if the operation has one.
+    #[must_use]
+    pub const fn command(&self) -> Option<&Bytes> {
+        match self {
+            Self::Command { command, .. }
+            | Self::Single { command, .. }
+            | Self::Keyed { command, .. } => Some(command),
+            Self::Begin { .. } | Self::End { .. } => None,
+        }
+    }
 }
 
 /// A membership change that identifies nodes by name or address.

@@ -498,8 +498,9 @@ fn request(part: Bytes) -> Result<Request, WireError> {
 /// All session operations share one message, and differ in which of its fields are zero. Session
 /// IDs and sequence numbers are never zero.
 fn session(it: pb::SessionAsk) -> SessionAsk {
-    let pb::SessionAsk { session, number, command, timeout_ms, until } = it;
+    let pb::SessionAsk { session, number, command, timeout_ms, until, keyed } = it;
     match (session, number) {
+        (key, fingerprint) if keyed => SessionAsk::Keyed { key, fingerprint, command },
         (key, _) if until > 0 => SessionAsk::Single { key, until, command },
         (0, _) => SessionAsk::Begin { timeout_ms },
         (_, 0) => SessionAsk::End { session },

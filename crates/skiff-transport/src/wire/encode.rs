@@ -496,5 +496,13 @@ fn session(ask: &SessionAsk) -> pb::SessionAsk {
             command: command.clone(),
             ..pb::SessionAsk::default()
         },
+        // A node of 0.1.3 reads this as a command in a session that does not exist, and refuses it.
+        SessionAsk::Keyed { key, fingerprint, command } => pb::SessionAsk {
+            session: *key,
+            number: *fingerprint,
+            command: command.clone(),
+            keyed: true,
+            ..pb::SessionAsk::default()
+        },
     }
 }

@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// An error from decoding an [`Envelope`](crate::Envelope).
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum WireError {
     /// The input is invalid or truncated protobuf.
@@ -38,3 +38,5 @@ impl WireError {
         matches!(self, Self::Unknown { .. })
     }
 }
+
+skiff_core::debug_as_display!(WireError);

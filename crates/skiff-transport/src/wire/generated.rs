@@ -433,6 +433,9 @@ pub struct SessionAsk {
     /// The deadline of a single command, in nanoseconds of log time.
     #[prost(uint64, tag = "5")]
     pub until: u64,
+    /// The command has a key: `session` is the key's hash, and `number` the command's fingerprint.
+    #[prost(bool, tag = "6")]
+    pub keyed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {

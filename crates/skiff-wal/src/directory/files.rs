@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io};
 use skiff_storage::StoreError;
 
 use crate::{
-    directory::{former_members, quarantine::QUARANTINE, start_space, successor},
+    directory::{former_members, quarantine::QUARANTINE, start_space, stopped, successor},
     disk::{self, Disk, DiskFile},
     feed,
     format::{
@@ -118,8 +118,14 @@ impl Files {
 const LOCK: &str = "LOCK";
 /// The file name prefix of the state machine's own files.
 pub(crate) const MACHINE_PREFIX: &str = "machine-";
-const FIXED_NAMES: [&str; 5] =
-    [former_members::NAME, identity::NAME, successor::NAME, synced::NAME, tail_copy::NAME];
+const FIXED_NAMES: [&str; 6] = [
+    former_members::NAME,
+    identity::NAME,
+    stopped::NAME,
+    successor::NAME,
+    synced::NAME,
+    tail_copy::NAME,
+];
 
 /// Whether the file is Skiff's, but holds no data of the current node.
 fn is_auxiliary(name: &str) -> bool {
@@ -145,6 +151,7 @@ pub(crate) fn holds_node_data(name: &str) -> bool {
 /// Whether the file holds a node's data other than its log and identity.
 pub(crate) fn is_outside_log(name: &str) -> bool {
     name == successor::NAME
+        || name == stopped::NAME
         || name == former_members::NAME
         || name.starts_with(MACHINE_PREFIX)
         || feed::is_segment(name)

@@ -5,7 +5,7 @@ use std::{
         Arc,
         mpsc::{self, RecvTimeoutError, Sender},
     },
-    thread::{self, JoinHandle},
+    thread::JoinHandle,
     time::Duration,
 };
 
@@ -34,7 +34,7 @@ impl Monitor {
                 }
             }
         };
-        let thread = thread::Builder::new().name("skiff-monitor".to_owned()).spawn(run);
+        let thread = crate::threads::spawn("skiff-monitor", run);
         let thread = thread.map_err(|error| StoreError::io("start a thread for", path, error))?;
         Ok(Self(Some((stop, thread))))
     }

@@ -7,12 +7,7 @@
 //! The thread starts with the first ordinary write. Until then the store keeps the log itself, so
 //! that the node can repair it, reload it or quarantine it.
 
-use std::{
-    mem,
-    path::PathBuf,
-    sync::Arc,
-    thread::{self, JoinHandle},
-};
+use std::{mem, path::PathBuf, sync::Arc, thread::JoinHandle};
 
 use skiff_core::{Entry, Membership, Position, Write};
 use skiff_storage::{
@@ -25,7 +20,7 @@ use crate::{
         Directory, former_members,
         monitor::Monitor,
         start_space::{self, StartSpace},
-        successor,
+        stopped, successor,
     },
     disk::{Disk, files::FileDisk},
     feed::FeedFiles,
@@ -193,8 +188,7 @@ impl<D: Disk> DiskLog<D> {
         let log = self.log.take().ok_or_else(lost)?;
         let path = self.directory.disk().path("");
         let queue = Arc::clone(&self.queue);
-        let thread = thread::Builder::new().name("skiff-log".to_owned());
-        let thread = thread.spawn(move || write_until_closed(*log, &queue));
+        let thread = crate::threads::spawn("skiff-log", move || write_until_closed(*log, &queue));
         let thread = thread.map_err(|error| StoreError::io("start a thread for", path, error))?;
         self.writer = Some(thread);
         Ok(())
@@ -254,6 +248,16 @@ impl<D: Disk> LogStore for DiskLog<D> {
 
     fn successor(&self) -> Result<Option<Successor>, StoreError> {
         successor::read(self.directory.disk())
+    }
+
+    fn stopped_at(&self) -> Option<Position> {
+        stopped::read(self.directory.disk(), &self.directory.stored().identity)
+    }
+
+    fn set_stopped_at(&mut self, position: Position) -> Result<(), StoreError> {
+        // After a failure, the directory may be another node's by now.
+        self.directory.check_writable()?;
+        stopped::write(self.directory.disk(), &self.directory.stored().identity, position)
     }
 
     fn former_members(&self) -> Result<Option<Membership>, StoreError> {

@@ -129,7 +129,7 @@ pub(super) async fn mistake<M: Snapshots>(
             10 if program.host.is_some() => {
                 Node::builder().id("second").data_dir(DATA_DIR).start().await.is_ok()
             }
-            _ => node.backup("/tmp".as_ref()).await.is_ok(),
+            _ => node.backup("/tmp").await.is_ok(),
         }
     };
     // An invitation waits for its node, and no other change of the membership may begin meanwhile.

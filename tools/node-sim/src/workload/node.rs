@@ -65,11 +65,23 @@ async fn kv_call<M: KvMachine>(
 
 async fn command<M: KvMachine>(caller: &mut Caller, node: &Node<M>) {
     let op = caller.write();
-    let completed = if caller.rng.u32(..4) == 0 {
-        let limit = caller.duration(200);
-        caller.command(op, limit, node.command_within(op.command(), limit)).await
-    } else {
-        caller.command(op, node.options().command_timeout, node.command(op.command())).await
+    let timeout = node.options().command_timeout;
+    // Keys would use up a low limit of sessions, and a paused node can outlast a short lifetime.
+    let settings = &caller.world.plan.settings;
+    let has_keys = settings.max_sessions.is_none() && settings.session_timeout_ms.is_none();
+    let completed = match caller.rng.u32(..8) {
+        0 | 1 => {
+            let limit = caller.duration(200);
+            caller.command(op, limit, node.command_within(op.command(), limit)).await
+        }
+        2 if settings.max_sessions.is_none() => {
+            caller.command(op, timeout, node.command_once(op.command())).await
+        }
+        3 if has_keys => {
+            let key = caller.rng.u128(..).to_le_bytes();
+            caller.command(op, timeout, node.command_with_key(op.command(), key)).await
+        }
+        _ => caller.command(op, timeout, node.command(op.command())).await,
     };
     if let Some(position) = completed.error.and_then(|error| error.position()) {
         sleep(caller.duration(3_000)).await;

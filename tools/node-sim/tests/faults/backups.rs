@@ -14,7 +14,7 @@ fn a_finished_backup_delays_no_snapshot() {
     let test = async {
         let node = single().start().await.unwrap();
         node.command("backed up").await.unwrap();
-        node.backup("/data/backup".as_ref()).await.unwrap();
+        node.backup("/data/backup").await.unwrap();
         // The second snapshot displaces the one that the backup has read.
         for _ in 0..2 {
             node.command("later").await.unwrap();

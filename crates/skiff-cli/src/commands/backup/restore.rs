@@ -13,7 +13,6 @@ use skiff::{
     storage::StoreError,
 };
 use skiff_etcd::{Import, SnapshotFile, Store};
-use skiff_kv::Kv;
 use skiff_wal::backup::{Backup, is_in_empty_directory};
 
 use super::{Input, etcd, interruptible::Interruptible};
@@ -229,7 +228,7 @@ fn from_backup(
     let update = |done, total| progress.update("restoring", done, total);
     let restore = match reader.codec().and_then(Machine::of_codec) {
         Some(Machine::Etcd) => backup::restore_from::<Store>,
-        _ => backup::restore_from::<Kv>,
+        _ => backup::restore_any,
     };
     restore(reader, label, &args.data_dir, member, update)
         .map_err(|error| restore_error(args, error))
@@ -252,9 +251,6 @@ fn restore_error(args: &Restore, error: RestoreError) -> Failure {
         RestoreError::NoCluster => {
             Failure::usage(format!("{}, with --cluster NAME", RestoreError::NoCluster))
         }
-        RestoreError::OtherMachine { reason } => Failure::failed(format!(
-            "{reason} (`skiff::backup::restore` in Rust, `Node.restore` in Node.js)"
-        )),
         error => Failure::failed(error),
     }
 }

@@ -53,14 +53,20 @@ impl ReadMode {
             nodes.flags()
         );
         match (error, self.max_stale) {
-            (ReadError::Timeout, _) if self.local => {
+            (ReadError::Timeout | ReadError::Unreachable { .. }, _) if self.local => {
                 format!("no response from {first}; is the node running?{causes}")
             }
-            (ReadError::Timeout | ReadError::NotLeader { .. }, Some(age)) => format!(
+            (
+                ReadError::Timeout | ReadError::Unreachable { .. } | ReadError::NotLeader { .. },
+                Some(age),
+            ) => format!(
                 "{first} did not confirm within {timeout:?} that its state is at most {age:?} old: \
                  it is down, or reaches no leader with a quorum. {remedy}"
             ),
-            (ReadError::Timeout | ReadError::NotLeader { .. }, None) if !self.local => {
+            (
+                ReadError::Timeout | ReadError::Unreachable { .. } | ReadError::NotLeader { .. },
+                None,
+            ) if !self.local => {
                 format!("no leader with a quorum responded within {timeout:?}. {remedy}")
             }
             (ReadError::Unsupported { .. }, _) if self.lease => {

@@ -40,7 +40,12 @@ async fn write_error(nodes: &Nodes, client: &Client<Kv>, error: &CommandError) -
     match error.outcome() {
         // `NotLeader` means that the client reached only non-leaders until the timeout.
         Outcome::NotApplied
-            if matches!(error, CommandError::Timeout { .. } | CommandError::NotLeader { .. }) =>
+            if matches!(
+                error,
+                CommandError::Timeout { .. }
+                    | CommandError::Unreachable { .. }
+                    | CommandError::NotLeader { .. }
+            ) =>
         {
             unserved(nodes, client).await
         }

@@ -30,6 +30,9 @@ pub(super) fn content(payload: &Payload) -> String {
             Ok(SessionEntry::Single { command: bytes, .. }) => {
                 format!("{}, in a single-command session", command(&bytes))
             }
+            Ok(SessionEntry::Keyed { command: bytes, .. }) => {
+                format!("{}, with a key", command(&bytes))
+            }
             Err(_) if skiff::internal::Environment::decode(bytes).is_some() => {
                 "wall clock and members' version".to_owned()
             }

@@ -28,7 +28,7 @@ pub struct MoveProgress {
 }
 
 /// Why a host was not completely drained or replaced.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MoveError {
     /// None of the given hosts can take replicas. Nothing was changed.
@@ -67,3 +67,5 @@ fn first_causes(progress: &MoveProgress) -> String {
     }
     causes.concat()
 }
+
+skiff_replica::core::debug_as_display!(MoveError);

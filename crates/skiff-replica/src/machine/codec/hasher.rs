@@ -44,6 +44,13 @@ pub(super) fn digest<T: Serialize>(value: &T, limits: Limits) -> Result<StateDig
     Ok(walk.builder.finish(hash))
 }
 
+/// Hashes a command. Unlike in a digest, the order of a sequence counts unless that is a set. A field
+/// that is `None` does not count, so that a deployment may add one.
+pub(super) fn fingerprint<T: Serialize>(value: &T, limits: Limits) -> Result<u64> {
+    let mut walk = Walk { is_fingerprint: true, ..Walk::new(limits, None) };
+    Ok(walk.root().visit(value)?.whole())
+}
+
 /// Samples a value. That takes bounded time, except that a field with `serialize_with` is covered in
 /// full, because it may be a lock. `None` if the value's `Serialize` fails.
 pub(in crate::machine) fn sample<T: Serialize>(value: &T) -> Option<Sample> {
@@ -63,6 +70,7 @@ struct Walk {
     /// The hash of a collection whose rest is being skipped.
     truncated: Option<ValueHash>,
     has_skipped: bool,
+    is_fingerprint: bool,
     /// The types in a sample, by the address of their name.
     types: BTreeMap<usize, TypeFacts>,
 }
@@ -88,6 +96,7 @@ impl Walk {
             budget,
             truncated: None,
             has_skipped: false,
+            is_fingerprint: false,
             types: BTreeMap::new(),
         }
     }
@@ -142,6 +151,7 @@ impl<'w> Hasher<'w> {
 
     fn begin(self, length: Option<usize>, variant: Option<&str>) -> Result<Compound<'w>> {
         Ok(Compound {
+            is_ordered: self.walk.is_fingerprint,
             hasher: self.inside(Nesting::Level),
             content: Collection::default(),
             length,
@@ -267,6 +277,22 @@ impl<'w> Serializer for Hasher<'w> {
         self.begin(length, None)
     }
 
+    fn collect_seq<I>(self, elements: I) -> Result<ValueHash>
+    where
+        I: IntoIterator<Item: Serialize>,
+    {
+        let elements = elements.into_iter();
+        let (least, most) = elements.size_hint();
+        let mut sequence = self.begin(most.filter(|most| *most == least), None)?;
+        // Only the name of its type tells a set from a list.
+        let is_set = || type_name::<I>().split('<').next().is_some_and(|it| it.ends_with("Set"));
+        sequence.is_ordered = sequence.is_ordered && !is_set();
+        for element in elements {
+            ser::SerializeSeq::serialize_element(&mut sequence, &element)?;
+        }
+        sequence.finish()
+    }
+
     fn serialize_tuple(self, length: usize) -> Result<Compound<'w>> {
         self.begin(Some(length), None)
     }
@@ -312,6 +338,8 @@ impl<'w> Serializer for Hasher<'w> {
 struct Compound<'w> {
     hasher: Hasher<'w>,
     content: Collection,
+    /// Whether the order of a sequence's elements counts.
+    is_ordered: bool,
     /// The announced number of elements.
     length: Option<usize>,
     variant: Option<ValueHash>,
@@ -347,7 +375,11 @@ impl Compound<'_> {
     fn field<T: Serialize + ?Sized>(&mut self, name: ValueHash, value: &T) -> Result<()> {
         let path = self.hasher.path.field(name);
         let hash = self.visit(path, value)?;
-        self.hasher.walk.builder.add_field(&mut self.content, path, name, hash);
+        if !self.hasher.walk.is_fingerprint {
+            self.hasher.walk.builder.add_field(&mut self.content, path, name, hash);
+        } else if hash != nil() {
+            self.content.add(name.then(hash));
+        }
         Ok(())
     }
 
@@ -362,6 +394,9 @@ impl ser::SerializeSeq for Compound<'_> {
     type Error = Box<Problem>;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        if self.is_ordered {
+            return self.position(value);
+        }
         self.skip_rest_of_sample()?;
         let hash = self.visit(self.hasher.path, value)?;
         self.content.add(hash);

@@ -1,5 +1,8 @@
 //! A client with a session. It retries commands with unknown outcomes, sometimes at two nodes at
 //! once. It also pauses, abandons commands, and lets its session expire.
+//!
+//! Some single-command sessions are commands with a key, which the client may use again for its next
+//! command.
 
 use bytes::Bytes;
 use skiff_replica::{CommandError, LocalRequest, Outcome, Refused, SessionAsk, SessionId};
@@ -66,6 +69,11 @@ pub(super) struct SessionRequest {
     pub(super) timeout: u64,
 }
 
+/// Whether a single-command session is a key instead. Only those that outlast the run qualify, as keys do.
+const fn is_key(id: u64, timeout: u64) -> bool {
+    !id.is_multiple_of(4) && timeout >= 3_600_000 * MS
+}
+
 impl Session {
     pub(super) fn new(client: usize) -> Self {
         Self { client, ..Self::default() }
@@ -119,13 +127,17 @@ impl Session {
         if current.response.is_some() || current.is_hopeless || current.tries >= tries_max {
             self.finish_command(cx, all, history);
             self.finished += 1;
-            self.id = self.id.filter(|_| !single);
+            let reuses_key = is_key(id, timeout) && call.seed % 4 == 0;
+            self.id = self.id.filter(|_| !single || reuses_key);
             return wait(call.gap);
         }
         current.tries += 1;
         cx.reached.session_retries += u64::from(current.tries > 1);
         let command = cx.workload.command(call.seed);
         let request = match single {
+            true if is_key(id, timeout) => {
+                SessionAsk::Keyed { key: id, fingerprint: self.number, command }
+            }
             true => SessionAsk::Single { key: id, until: self.until, command },
             false => SessionAsk::Command { session: id, number: self.number, command },
         };
@@ -183,7 +195,8 @@ impl Session {
             return Ok(());
         };
         let is_expired = refused == Refused::SessionExpired;
-        current.is_hopeless |= matches!(refused, Refused::Acknowledged | Refused::ResponseLost);
+        current.is_hopeless |=
+            matches!(refused, Refused::Acknowledged | Refused::ResponseLost | Refused::KeyReused);
         current.may_be_executed |= CommandError::from(refused).outcome() != Outcome::NotApplied;
         if is_expired {
             // After a retry or a duplicate, another attempt may have been executed before the

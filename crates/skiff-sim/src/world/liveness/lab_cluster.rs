@@ -48,6 +48,7 @@ pub(super) fn run_with(plan: &SimPlan, prepare: fn(&mut Lab<'_>), check: Check) 
 /// A lab without nodes, which will have the settings of `plan`.
 pub(super) fn lab_for(plan: &SimPlan) -> Lab<'_> {
     Lab::new(Launcher {
+        stopped_at: None,
         plan,
         workload: &Registers,
         // With equal priorities, the first leader stays.

@@ -168,6 +168,7 @@ impl Node {
             }
             _ => cx.random.process.u64(10 * MS..500 * MS),
         };
+        self.record_stop();
         self.disk.files().kill();
         self.process = None;
         self.clean_up(cx, down);

@@ -25,6 +25,7 @@ pub(crate) struct Launcher<'w> {
     pub(crate) wipes: u64,
     /// The ID of the instance that the node may bootstrap, if it is not to be random.
     pub(crate) instance: Option<InstanceId>,
+    pub(crate) stopped_at: Option<skiff_replica::Position>,
 }
 
 impl Launcher<'_> {
@@ -89,6 +90,7 @@ impl Launcher<'_> {
         settings.priority = drawn.priority;
         settings.quota_bytes = drawn.quota_bytes;
         settings.successor = drawn.successor;
+        settings.stopped_at = self.stopped_at;
         // The checkers of quotas and full disks expect every command to be refused, also one of a
         // user's state machine that frees space.
         settings.classify = |_| CommandClass::default();

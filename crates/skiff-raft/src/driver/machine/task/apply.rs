@@ -167,12 +167,9 @@ impl MachineTask {
         let Some(offload) = &self.hooks.offload else { return false };
         apply.entries.iter().any(|entry| match &entry.payload {
             Payload::Command(command) => offload(command),
-            Payload::Session(bytes) => match SessionEntry::decode(bytes) {
-                Ok(
-                    SessionEntry::Command { command, .. } | SessionEntry::Single { command, .. },
-                ) => offload(&command),
-                _ => false,
-            },
+            Payload::Session(bytes) => {
+                SessionEntry::command_in(bytes).is_some_and(|it| offload(&it))
+            }
             _ => false,
         })
     }
