@@ -118,8 +118,17 @@ declare namespace Node {
     maxCommandBytes?: number | null | undefined;
     /** The bytes of commands that may be queued before new ones fail with `EBUSY`. Default: 64 MiB. */
     maxQueueBytes?: number | null | undefined;
-    /** The idle milliseconds of log time after which a session expires. Default: 1 hour. */
+    /** The milliseconds of log time for which a key or an idle session is remembered. Default: 1 hour. */
     sessionTimeout?: number | null | undefined;
+    /** The most keys and sessions that the cluster remembers. Default: 1,048,576. */
+    maxSessions?: number | null | undefined;
+    /** The bytes of results that keys and sessions record. Default: 64 MiB. */
+    maxSessionBytes?: number | null | undefined;
+    /**
+     * Retries commands until their timeout, on any member, and still applies each at most once.
+     * Concurrent commands may be applied in any order.
+     */
+    exactlyOnce?: boolean | null | undefined;
     /** The timeout for membership changes and `snapshot`, in milliseconds. Default: 30,000. */
     changeTimeout?: number | null | undefined;
     /**
@@ -712,9 +721,9 @@ declare namespace Node {
 
   /** A client of a cluster in built-in mode. It keeps the process alive until it is closed. */
   interface Client<Command = any, Result = any> extends Admin, Closable {
-    command(command: Command, limits?: Limits | null): Promise<Result>;
+    command(command: Command, options?: CommandOptions | null): Promise<Result>;
     /** Like `command`, and also yields the log index, for a query with `{ atLeast }`. */
-    commandIndexed(command: Command, limits?: Limits | null): Promise<Indexed<Result>>;
+    commandIndexed(command: Command, options?: CommandOptions | null): Promise<Indexed<Result>>;
     /** Yields what a node's `query` option returns for this value. */
     query<Answer = any>(query?: unknown, options?: QueryOptions | null): Promise<Answer>;
     /** Waits for a distributed lock, in order of arrival. The members need the option `locks`. */
@@ -803,6 +812,36 @@ declare namespace Node {
     signal?: AbortSignal | null | undefined;
     /** How long to wait, in milliseconds. A timeout does not cancel the command. */
     timeout?: number | null | undefined;
+  }
+
+  interface CommandOptions extends Limits {
+    /**
+     * An idempotency key. The command is retried on any member, and a repetition within
+     * `sessionTimeout` gets the first result. Another command with the key fails with `EKEYREUSED`.
+     */
+    key?: string;
+  }
+
+  /** The options that `env` has found. */
+  type EnvOptions = { listen: string; dataDir: string } & Pick<
+    Options,
+    'id' | 'cluster' | 'advertise' | 'peers' | 'tls' | 'insecure' | 'bootstrap' | 'forbidBootstrap' | 'rejoin' | 'learner'
+  >;
+
+  /** The seeded source from which `check` generates commands. */
+  interface Random {
+    /** A whole number from 0 to `limit - 1`. */
+    below(limit: number): number;
+    pick<T>(values: readonly T[]): T;
+  }
+
+  interface CheckOptions {
+    /** The seed of the first run. Default: 0. */
+    seed?: number | null | undefined;
+    /** Default: 20. */
+    runs?: number | null | undefined;
+    /** The commands in each run. Default: 100. */
+    commands?: number | null | undefined;
   }
 
   /** A node's events and their listener arguments. */
@@ -951,12 +990,12 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   command(command: Command, callback: (error?: Node.Failure | null, result?: Result) => void): void;
   command(
     command: Command,
-    limits: Node.Limits | null | undefined,
+    options: Node.CommandOptions | null | undefined,
     callback: (error?: Node.Failure | null, result?: Result) => void,
   ): void;
-  command(command: Command, limits?: Node.Limits | null): Promise<Result>;
+  command(command: Command, options?: Node.CommandOptions | null): Promise<Result>;
   /** Like `command`, and also yields the log index, for a read with `{ atLeast }`. */
-  commandIndexed(command: Command, limits?: Node.Limits | null): Promise<Node.Indexed<Result>>;
+  commandIndexed(command: Command, options?: Node.CommandOptions | null): Promise<Node.Indexed<Result>>;
   /** Opens a session, in which a command is applied at most once however often it is retried. */
   session(): Promise<Node.Session<Command, Result>>;
   /**
@@ -994,6 +1033,18 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
     cursor?: Node.Cursor | null,
     options?: Node.Abortable | null,
   ): AsyncGenerator<Node.CursorItem<Command, Item>, void, void>;
+  /**
+   * Passes each emitted item to `deliver`, in order and at least once, while this node leads. Call it
+   * on every member. The key is the same in each attempt, and `signal` aborts when leadership is lost.
+   * An item is repeated until `deliver` succeeds. Resolves when the node stops.
+   */
+  relay<Item = any>(name: string, deliver: (key: string, item: Item, context: { signal: AbortSignal }) => unknown): Promise<void>;
+  /** Like `relay`, with all pending items at once, up to `maxItems`. After an error, it tries half as many. */
+  relayBatches<Item = any>(
+    name: string,
+    maxItems: number,
+    deliver: (batch: { key: string; item: Item }[], context: { signal: AbortSignal }) => unknown,
+  ): Promise<void>;
   /** The position up to which the state includes the feed. It is exact inside a `read` function. */
   cursor(): Node.Cursor;
   /** Creates or advances a hold: all nodes keep their log after `cursor`, even on a full disk. */
@@ -1018,7 +1069,12 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
   snapshot(): Promise<Node.Backup>;
   /** Returns the node's status. Needs `listen` or `dataDir`. */
   status(): Promise<Node.Status>;
-  /** Returns the node's metrics in Prometheus's text format. Needs the option `metrics`. */
+  /**
+   * The readiness probe: makes a linearizable read, and yields the node's conditions. Rejects with
+   * `EUNREADY` if the node should receive no traffic. Needs `listen` or `dataDir`.
+   */
+  readiness(limits?: Node.Limits | null): Promise<Node.Condition[]>;
+  /** Returns the node's metrics in Prometheus's text format, `text/plain; version=0.0.4`. Needs the option `metrics`. */
   metrics(): string;
   /**
    * Reads the `tls` directory now. If its files are unusable, rejects with `ETLS` and keeps the
@@ -1046,6 +1102,11 @@ interface Node<Command = any, Result = any> extends EventEmitter, Node.Admin {
    * In built-in mode, a failure that the program does not observe is an unhandled rejection.
    */
   stopped(): Promise<void>;
+  /**
+   * Stops the node gracefully on SIGTERM or Ctrl-C, and then resolves. Rejects if the node fails, or is
+   * removed or superseded. A top-level `await` then ends the process with that message.
+   */
+  run(): Promise<void>;
   /** Stops the node at the end of its block: `await using node = new Node()`. */
   [Symbol.asyncDispose](): Promise<void>;
 
@@ -1063,6 +1124,25 @@ interface NodeConstructor {
   readonly Node: NodeConstructor;
   readonly ApplyFailure: new (message?: string, options?: { cause?: unknown }) => Node.ApplyFailure;
   readonly Client: new <Command = any, Result = any>(options: Node.ClientOptions) => Node.Client<Command, Result>;
+  /**
+   * Reads a node's addresses, directory and peers from environment variables such as `SHOP_LISTEN`, for
+   * the prefix `SHOP`. Without any, the node is a durable cluster of one on loopback.
+   */
+  env(prefix: string): Node.EnvOptions;
+  /**
+   * Tests a state machine with generated commands, and rejects with `ENONDETERMINISTIC` or `EWRONGRESTORE`
+   * if replicas differ. `create` returns a node's options, with a new state at each call.
+   */
+  check<Command = any>(
+    create: () => Node.GivenEmittingOptions<Command, any>,
+    generate: (random: Node.Random) => Command,
+    options?: Node.CheckOptions | null,
+  ): Promise<void>;
+  check<Command = any>(
+    create: () => Node.GivenOptions<Command, any>,
+    generate: (random: Node.Random) => Command,
+    options?: Node.CheckOptions | null,
+  ): Promise<void>;
   /** Restores a backup into the data directory of the only member of a new cluster instance. */
   restore(
     file: string | URL,

@@ -2,4 +2,4 @@ import Node from './index.js';
 
 export default Node;
 export { Node };
-export const { ApplyFailure, Client, recover, restore } = Node;
+export const { ApplyFailure, Client, check, env, recover, restore } = Node;

@@ -7,12 +7,15 @@ const adminMethods = require('./admin');
 const check = require('./arguments');
 const { showCallers } = require('./callers');
 const cursors = require('./cursor');
+const { explainFields } = require('./explain');
 const { failure, judged } = require('./failure');
 const { changes, feed } = require('./feed');
 const { whileLeader } = require('./leadership');
 const Locks = require('./lock');
 const { memberHost } = require('./lock-hosts');
+const relay = require('./relay');
 const { indexed } = require('./results');
+const run = require('./run');
 const Session = require('./session');
 const submit = require('./submit');
 const { promised, wait } = require('./wait');
@@ -60,6 +63,7 @@ const { promised, wait } = require('./wait');
  * @property {import('./observers')} observers
  * @property {() => string | undefined} [replayProgress] Describes a replay that has a leader.
  * @property {(from: number | string) => FeedSource} openFeed Takes an index or a cursor.
+ * @property {(name: string, maxItems: number) => import('./relay').RelaySource} openRelay
  * @property {() => string} cursor
  * @property {(method: 'holdFeed' | 'releaseFeed' | 'feedHolds', request?: any) => Promise<any>} holds
  * @property {() => Promise<SessionChannel>} openSession
@@ -102,13 +106,13 @@ const methods = {
   async commandIndexed(command, options) {
     let limits, text;
     try {
-      limits = check.limits(options);
+      limits = check.commandOptions(options);
       text = this.engine.backend.machine.encoder.encode(command);
     } catch (error) {
       throw judged(error, 'not applied');
     }
-    const { signal, timeout = this.options.commandTimeout } = limits;
-    return indexed(await submit(this.engine, text, timeout, signal));
+    const { signal, key, timeout = this.options.commandTimeout } = limits;
+    return indexed(await submit(this.engine, text, timeout, signal, key));
   },
 
   async read(look, options) {
@@ -125,6 +129,30 @@ const methods = {
     const explain = () => backend.replayProgress?.() ?? 'the state is not current yet, which needs a leader: see waiting_for and unready in status()';
     const limits = { ...check.limits(options), lifetime: backend.membership, explain };
     await backend.observers.during(wait(promised(() => backend.replayed()), limits));
+  },
+
+  async readiness(options) {
+    const { signal, timeout = this.options.commandTimeout } = check.limits(options);
+    const probe = () => this.engine.backend.admin('readiness', { do: 'readiness', timeout });
+    return explainFields(await wait(promised(probe), { signal }));
+  },
+
+  async run() {
+    await run(this.engine.backend);
+  },
+
+  async relay(name, deliver) {
+    const { backend } = this.engine;
+    const deliverOne = /** @type {Function} */ (check.callable('deliver', deliver));
+    const source = backend.openRelay(check.holdName(name), 1);
+    await backend.observers.during(relay(backend, source, ([{ key, item }], context) => deliverOne(key, item, context)));
+  },
+
+  async relayBatches(name, maxItems, deliver) {
+    const { backend } = this.engine;
+    check.callable('deliver', deliver);
+    const source = backend.openRelay(check.holdName(name), check.integer('maxItems', maxItems, 1));
+    await backend.observers.during(relay(backend, source, deliver));
   },
 
   async whileLeader(task, options) {

@@ -102,6 +102,22 @@ const options = (given, keys) => {
 const limits = (given) => options(given, ['signal', 'timeout']);
 
 /**
+ * Checks the key in the options of a command. A key that is `undefined` is an error, because a missing
+ * HTTP header would otherwise turn the deduplication off unnoticed.
+ * @param {any} given
+ * @returns {string | undefined}
+ */
+const commandKey = (given) => {
+  if (typeof given !== 'object' || given === null || !('key' in given)) return undefined;
+  // All lone surrogates would reach the addon as one character.
+  if (/\p{Cs}/u.test(text('key', given.key))) throw invalid('key', 'well-formed text', given.key);
+  return given.key;
+};
+
+/** @param {unknown} given */
+const commandOptions = (given) => ({ ...options(given, ['signal', 'timeout', 'key']), key: commandKey(given) });
+
+/**
  * @param {any} given
  * @returns {Consistency}
  */
@@ -152,6 +168,8 @@ module.exports = {
   address,
   boolean,
   callable,
+  commandKey,
+  commandOptions,
   consistency,
   holdName,
   integer,

@@ -175,8 +175,9 @@ class Client {
    */
   #command(command, options) {
     try {
-      const request = { do: 'command', command: this.#encoder.encode(command) };
-      return this.#call(request, { ...check.limits(options), outcome: 'unknown' });
+      const { key, ...limits } = check.commandOptions(options);
+      const request = { do: 'command', command: this.#encoder.encode(command), key };
+      return this.#call(request, { ...limits, outcome: 'unknown' });
     } catch (error) {
       throw judged(error, 'not applied');
     }

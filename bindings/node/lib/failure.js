@@ -8,7 +8,7 @@ exports.notLeader = (leader) =>
   exports.failure('not the leader', 'ENOTLEADER', { leader: leader || undefined, outcome: 'not applied' });
 
 // The codes with which this package refuses a command, so that it is safe to send again.
-const REFUSALS = ['ENOTLEADER', 'EBUSY', 'ENOSPC', 'EUNWRITABLE', 'ETOOLARGE', 'EUPGRADE', 'EDENIED', 'ETLS', 'ESESSIONSFULL', 'ECONFLICT'];
+const REFUSALS = ['ENOTLEADER', 'EBUSY', 'ENOSPC', 'EUNWRITABLE', 'ETOOLARGE', 'EUPGRADE', 'EDENIED', 'ETLS', 'ESESSIONSFULL', 'EKEYREUSED', 'ECONFLICT'];
 
 // Whether the code of a thrown error would invite a second copy of the command. A command that `apply` has rejected
 // keeps the program's own code, except for the one that means "redirect".

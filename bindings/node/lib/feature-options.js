@@ -36,6 +36,9 @@ const { VERSION_RANGE, isVersion } = require('./versions');
  * @property {number} [maxCommandBytes]
  * @property {number} [maxQueueBytes]
  * @property {number} [sessionTimeout]
+ * @property {number} [maxSessions]
+ * @property {number} [maxSessionBytes]
+ * @property {boolean} [exactlyOnce]
  * @property {number} [changeTimeout]
  * @property {object} [logger]
  * @property {boolean} [metrics]
@@ -82,6 +85,9 @@ const KINDS = {
   maxCommandBytes: BYTES,
   maxQueueBytes: BYTES,
   sessionTimeout: DURATION,
+  maxSessions: BYTES,
+  maxSessionBytes: BYTES,
+  exactlyOnce: BOOLEAN,
   changeTimeout: DURATION,
   logger: ['an object with the methods info, warn and error, such as console', isLogger],
   metrics: BOOLEAN,
@@ -243,6 +249,8 @@ const addonOptions = (features, { apply, snapshot, forwardCommands }) => ({
   maxCommandBytes: features.maxCommandBytes,
   maxQueueBytes: features.maxQueueBytes,
   sessionTimeout: features.sessionTimeout,
+  maxSessions: features.maxSessions,
+  maxSessionBytes: features.maxSessionBytes,
   changeTimeout: features.changeTimeout,
   logLevel: features.logger && logLevelOf(features.logger),
   hasMetrics: Boolean(features.metrics),

@@ -148,7 +148,7 @@ class NativeBackend {
 
   /** @param {Error & { code?: string }} error */
   explainTimeout(error) {
-    const progress = ['ETIMEOUT', 'ENOTREPLAYED'].includes(error.code ?? '') && this.replayProgress();
+    const progress = ['ETIMEOUT', 'ENOTREPLAYED', 'EUNAVAILABLE'].includes(error.code ?? '') && this.replayProgress();
     if (!progress) return error;
     const problem = error.code === 'ETIMEOUT' ? error.message : 'the request timed out';
     const message = `${problem}; ${progress}: await node.replayed() before the first request`;
@@ -188,6 +188,18 @@ class NativeBackend {
     };
     this.#closeWith(source, handle);
     return source;
+  }
+
+  /** @type {Backend['openRelay']} */
+  openRelay(name, maxItems) {
+    const handle = ++this.#handles;
+    // A graceful stop waits for the batch in progress, so its result must still get through.
+    const send = (/** @type {object} */ request) => wait((done) => this.#engine.call(request, done, true));
+    return {
+      first: () => send({ do: 'open', handle, what: { relay: { name, maxItems } } }),
+      next: (failed) => send({ do: 'step', handle, step: failed === undefined ? 'next' : { failed } }),
+      close: () => this.#close(handle),
+    };
   }
 
   async openSession() {

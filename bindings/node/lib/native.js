@@ -24,6 +24,7 @@ class Native {
     const { options } = node;
     this.node = node;
     this.tls = tls;
+    this.exactlyOnce = Boolean(features.exactlyOnce);
     this.jobs = new Jobs(this, () => {});
     this.requests = new Map();
     this.tokens = 0;
@@ -107,12 +108,19 @@ class Native {
     return () => this.requests.delete(token);
   }
 
-  command(text, timeout, done) {
+  command(text, timeout, done, key) {
+    const isLock = text.startsWith(LOCK_MARKER);
+    if (key !== undefined || (this.exactlyOnce && !isLock)) {
+      const ask = (token) => {
+        this.core.commandOnce(token, text, timeout, key);
+        this.flushSoon();
+      };
+      return this.backend.responses.request((answered) => this.request(answered, ask), done);
+    }
     if (!this.node.loaded && !this.stopped && !this.broken) {
       done(notLeader());
       return () => {};
     }
-    const isLock = text.startsWith(LOCK_MARKER);
     // Lock waiters leave their queues after `stop`.
     const isDraining = this.stopped && isLock;
     const send = (answered) => this.request(answered, (token) => this.enqueue(token, text, timeout), isDraining);
@@ -120,17 +128,21 @@ class Native {
     return this.backend.responses.request(isLock ? send : resolvingDoubt(this, send, timeout), done);
   }
 
-  // Callers that resume together submit their commands before this microtask runs.
   enqueue(token, text, timeout) {
     this.core.command(token, text, timeout);
+    this.flushSoon();
+  }
+
+  // Callers that resume together submit their commands before this microtask runs.
+  flushSoon() {
     this.flushing ??= Promise.resolve().then(() => {
       this.flushing = undefined;
       this.core.flush();
     });
   }
 
-  call(request, done) {
-    return this.request(done, (token) => this.core.call(token, JSON.stringify(request)));
+  call(request, done, isDraining) {
+    return this.request(done, (token) => this.core.call(token, JSON.stringify(request)), isDraining);
   }
 
   status(done) {

@@ -96,6 +96,7 @@ function propose(value, options, done) {
   const { signal, timeout } = options ?? {};
   let text;
   let limit;
+  let key;
   let cancel;
   const aborted = () => {
     cancel();
@@ -104,6 +105,7 @@ function propose(value, options, done) {
   try {
     text = this.engine.backend.machine.encoder.encode(value);
     limit = check('timeout', MILLISECONDS, timeout ?? this.options.commandTimeout);
+    key = checkArgument.commandKey(options);
     if (signal) checkArgument.signal(signal);
     if (signal?.aborted) throw givenUp(signal);
     signal?.addEventListener('abort', aborted, { once: true });
@@ -116,7 +118,7 @@ function propose(value, options, done) {
     if (error) tell(done, error);
     else if (result === undefined) tell(done);
     else tell(done, null, result);
-  });
+  }, key);
 }
 
 const givenUp = ({ reason }, outcome) =>

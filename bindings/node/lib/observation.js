@@ -41,6 +41,8 @@ const escapeControls = (/** @type {string} */ text) => text.replace(/\p{Cc}/gu, 
  * @param {Record<string, unknown>} fields
  */
 const write = (logger, level, message, fields) => {
+  // winston takes the message first, unlike pino and bunyan.
+  if (Array.isArray(logger.transports)) return logger[level](message, fields);
   if (logger !== console && !(logger instanceof Console)) return logger[level](fields, message);
   logger[level]('%s', escapeControls(`skiff: ${message} ${JSON.stringify(fields)}`));
 };

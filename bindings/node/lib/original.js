@@ -125,9 +125,9 @@ class Original {
     if (this.node.loaded) this.jobs.run(this.core.joined(id));
   }
 
-  command(text, timeout, done) {
+  command(text, timeout, done, key) {
     this.backend.requested();
-    const refusal = this.refusal();
+    const refusal = key === undefined ? this.refusal() : failure('the option key needs listen or dataDir', 'EUNSUPPORTED', { outcome: 'not applied' });
     if (refusal) {
       done(refusal);
       return () => {};

@@ -179,6 +179,11 @@ class ProviderBackend {
     return this.#feed[method](request);
   }
 
+  /** @type {Backend['openRelay']} */
+  openRelay() {
+    throw failure('relay needs the option listen or dataDir', 'EUNSUPPORTED');
+  }
+
   /** A local command has no timeout of its own, so its outcome is unknown only if the node stops. */
   async openSession() {
     this.#refuse('session', 'transport', 'persistence');

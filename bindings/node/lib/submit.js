@@ -4,7 +4,7 @@ const { MAX_DELAY, wait } = require('./wait');
 
 /**
  * @typedef {(error: unknown, result: any, index?: number) => void} Done
- * @typedef {{ command(text: string, timeout: number, done: Done): () => void }} Engine
+ * @typedef {{ command(text: string, timeout: number, done: Done, key?: string): () => void }} Engine
  */
 
 /**
@@ -13,11 +13,12 @@ const { MAX_DELAY, wait } = require('./wait');
  * @param {string} text
  * @param {number} timeout
  * @param {AbortSignal} [signal]
+ * @param {string} [key]
  * @returns {Promise<{ result: any, index?: number }>}
  */
-const submit = (engine, text, timeout, signal) =>
+const submit = (engine, text, timeout, signal, key) =>
   wait(
-    (done) => engine.command(text, Math.min(timeout, MAX_DELAY), (error, result, index) => done(error, { result, index })),
+    (done) => engine.command(text, Math.min(timeout, MAX_DELAY), (error, result, index) => done(error, { result, index }), key),
     { signal, outcome: 'unknown' },
   );
 

@@ -84,3 +84,27 @@ test('each node has its own metrics', async (t) => {
     await node.stop();
   }
 });
+
+test('a logger gets the lines that a node without one has reached first', () => {
+  const program = `
+    const Node = require(${JSON.stringify(require.resolve('..'))});
+    const options = { listen: '127.0.0.1:0', inMemory: true, bootstrap: true };
+    const note = (_, message) => console.log(message);
+    const logged = new Node({ ...options, bootstrap: false, logger: { info: note, warn: note, error: note } });
+    const silent = new Node(options);
+    logged.on('waiting', () => {});
+    silent.replayed()
+      .then(() => new Promise((resolve) => logged.onceLoaded(resolve)))
+      .then(() => silent.addLearner(logged.address))
+      .then(() => logged.replayed())
+      .then(() => Promise.all([logged.stop(), silent.stop()]));`;
+  const lines = require('node:child_process').execFileSync(process.execPath, ['-e', program], { encoding: 'utf8' });
+  for (const line of ['leader changed', 'state changed', 'peer connected']) assert.ok(lines.includes(line), lines);
+});
+
+test('a logger like winston gets the message first', async (t) => {
+  const messages = [];
+  const note = (message) => messages.push(message);
+  await single(t, { logger: { transports: [], info: note, warn: note, error: note } });
+  await eventually(() => messages.includes('leader changed'));
+});
