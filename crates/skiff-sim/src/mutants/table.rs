@@ -617,7 +617,7 @@ mutants! {
     HoldOutlives("hold-outlives", Clusters, "holds", "",
         "The log grows although the consumer keeps up."),
     /// A restarted node compacts before it has replayed the holds in its log.
-    CompactsBeforeReplay("compacts-before-replay", Clusters, "holds", "",
+    CompactsBeforeReplay("compacts-before-replay", Scenario("crash-after-hold"), "holds", "",
         "A restart drops entries that a new hold needs."),
     /// A member that installed a snapshot does not copy the held feed before it.
     HeldFeedNotCopied("held-feed-not-copied", Clusters, "liveness", "",
@@ -716,6 +716,9 @@ mutants! {
     /// A repetition of a key executes its command again.
     KeyForgotten("key-forgotten", Clusters, "sessions", "",
         "A retried request takes effect twice."),
+    /// A graceful stop records the end of the log instead of the applied entry.
+    StopRecordsLogEnd("stop-records-log-end", Clusters, "state_machine_safety", "",
+        "A restart applies an entry that was never committed."),
     /// A node with a stub starts without its state machine's data.
     LostStateIgnored("lost-state-ignored", Script("refetch"), "snapshots", "",
         "The state machine is restored from a snapshot without content."),

@@ -28,6 +28,7 @@ impl Scenario {
     /// All scenarios.
     pub const ALL: &[Self] = &[
         Self { name: "closed-connections", make: closed_connections },
+        Self { name: "crash-after-hold", make: crash_after_hold },
         Self { name: "closed-connections-some-leases", make: closed_connections_some_leases },
         Self { name: "uneven-timeouts", make: uneven_timeouts },
         Self { name: "restarted-voter", make: restarted_voter },
@@ -334,6 +335,25 @@ fn data_faults(mut draft: Draft) -> Draft {
         .with(Feature::DataFaults)
         .partition(START, Cut::Isolate(Who::Node(2)), 200 * MS)
         .calls(Request::Command)
+}
+
+/// Followers crash just after they have applied a new hold. They replay one entry at a time, so a
+/// snapshot is due before they know the hold again.
+fn crash_after_hold(draft: Draft) -> Draft {
+    let mut draft = compacting_often(draft, 0).calls(Request::Command);
+    draft.plan.knobs.marks = None;
+    draft.plan.knobs.apply_bytes = 1;
+    let hold = |lag| Action::HoldFeed { receiver: LEADER, consumer: 0, lag };
+    for round in 0..4 {
+        let at = START + round * 200 * MS;
+        draft.plan.add(at - 60 * MS, hold(None));
+        draft.plan.add(at, hold(Some(20)));
+        for node in [1, 2] {
+            let crash_at = at + draft.random.u64(MS..20 * MS);
+            draft = draft.fault(crash_at, Fault::Crash { who: Who::Node(node), power: true, down: MS });
+        }
+    }
+    draft
 }
 
 /// Snapshots get ahead of the checkpoints, so that only those hold the compaction back.
