@@ -1131,7 +1131,8 @@ interface NodeConstructor {
   env(prefix: string): Node.EnvOptions;
   /**
    * Tests a state machine with generated commands, and rejects with `ENONDETERMINISTIC` or `EWRONGRESTORE`
-   * if replicas differ. `create` returns a node's options, with a new state at each call.
+   * if replicas differ, or with `EALLREJECTED` if `apply` always throws.
+   * `create` returns a node's options, with a new state at each call.
    */
   check<Command = any>(
     create: () => Node.GivenEmittingOptions<Command, any>,

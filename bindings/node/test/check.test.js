@@ -74,3 +74,8 @@ test('check takes snapshots in parts', async () => {
   await check(table(inParts(0)), command, { runs: 3 });
   await assert.rejects(check(table(inParts(1)), command), { code: 'EWRONGRESTORE' });
 });
+
+test('check does not pass an apply that always throws', async () => {
+  const broken = table((state) => ({ apply: (one) => state.missing.push(one) }));
+  await assert.rejects(check(broken, command, { runs: 2 }), { code: 'EALLREJECTED', message: /reading 'push'/ });
+});

@@ -181,8 +181,9 @@ impl Problem<'_> {
                 let problem = format!(
                     "this node lacks the log after the feed hold `{name}` at index {index}"
                 );
-                let remedy = "run its consumer on another node or rebuild it from the state, or \
-                              release the hold";
+                let remedy = "a relay needs nothing unless it reports `relay-stuck`; run any other \
+                              consumer on another node or rebuild it from the state, or release \
+                              the hold";
                 Condition::new("feed-hold-lost", Warning, problem, remedy)
             }
             // At the limit, either the hold is lost or the disk is full.

@@ -13,6 +13,7 @@ const { inspect, isDeepStrictEqual } = require('node:util');
 
 const check = require('../arguments');
 const { failure } = require('../failure');
+const { decodeResponse } = require('../results');
 const Random = require('./random');
 const Replica = require('./replica');
 
@@ -81,6 +82,9 @@ class Run {
   #isBehind = false;
   /** @type {import('./replica').Entry} The last entry. Index 1 is the initial state. */
   #entry = { text: '', index: 1, term: 1, time: 0 };
+  hasAccepted = false;
+  /** @type {Error | undefined} */
+  firstRejection;
 
   /**
    * @param {() => unknown} create
@@ -124,6 +128,9 @@ class Run {
   async #apply(entry) {
     this.#entry = entry;
     const expected = await this.#first.apply(entry, directly);
+    const { error } = decodeResponse(/** @type {any} */ (expected.result));
+    this.hasAccepted ||= !error;
+    this.firstRejection ??= error;
     for (const kind of /** @type {Kind[]} */ (Object.keys(this.#others))) {
       if (kind === 'behind' && this.#isBehind) continue;
       const found = await this.#others[kind].apply(entry, kind === 'elsewhere' ? elsewhere : directly);
@@ -186,6 +193,8 @@ const checkStateMachine = async (create, generate, options) => {
   const { seed = 0, runs = RUNS, commands = COMMANDS } = check.options(options, ['seed', 'runs', 'commands']);
   const end = check.integer('seed', seed, 0) + check.integer('runs', runs, 1);
   check.integer('commands', commands, 1);
+  let hasAccepted = false;
+  let cause;
   for (let next = seed; next < end; next++) {
     const run = new Run(create, next);
     try {
@@ -193,7 +202,13 @@ const checkStateMachine = async (create, generate, options) => {
     } finally {
       run.close();
     }
+    hasAccepted ||= run.hasAccepted;
+    cause ??= run.firstRejection;
   }
+  // Replicas that throw the same error agree, so a mistake in `apply` would pass.
+  if (hasAccepted) return;
+  const remedy = 'correct apply, or generate valid commands too';
+  throw failure(`apply has thrown for every command, first "${cause?.message}": ${remedy}`, 'EALLREJECTED', { cause });
 };
 
 module.exports = checkStateMachine;
