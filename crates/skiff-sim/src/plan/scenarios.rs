@@ -350,7 +350,8 @@ fn crash_after_hold(draft: Draft) -> Draft {
         draft.plan.add(at, hold(Some(20)));
         for node in [1, 2] {
             let crash_at = at + draft.random.u64(MS..20 * MS);
-            draft = draft.fault(crash_at, Fault::Crash { who: Who::Node(node), power: true, down: MS });
+            draft =
+                draft.fault(crash_at, Fault::Crash { who: Who::Node(node), power: true, down: MS });
         }
     }
     draft
