@@ -290,3 +290,21 @@ test("followers keep using locks while the leader's JavaScript does not run", as
     engine.take();
   }
 });
+
+test('a hand-over checks only the new owner among the waiters, and a restore all of them', (t) => {
+  const table = new LockTable();
+  let index = 0;
+  const send = (op, owner) => table.apply({ op, name: 'x', owner, ttl: 100 }, ++index, 0);
+  const woken = [];
+  send('acquire', 'first');
+  for (let number = 0; number < 100; number++) {
+    const owner = `waiter ${number}`;
+    table.whenGranted('x', owner, send('acquire', owner).queuedAt)(() => woken.push(owner));
+  }
+  const { mock } = t.mock.method(table, 'isGranted');
+  send('release', 'first');
+  assert.deepStrictEqual([woken, mock.callCount()], [['waiter 0'], 1]);
+
+  table.restore([['x', 'waiter 7', index + 1, 100, []]]);
+  assert.deepStrictEqual(woken, ['waiter 0', 'waiter 7']);
+});
