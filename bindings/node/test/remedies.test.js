@@ -96,7 +96,7 @@ function* libraryMessages() {
 }
 
 test('every flag and command in a message of the library is restated, unless JavaScript has no equivalent', () => {
-  const programOnly = /`skiff (cert|log verify)[^`]*`|--clear-superseded-mark in `skiff recover --help`| --group \{group\}|--peer-skip-client-san-verification/g;
+  const programOnly = /`skiff (cert|doctor|hold move|log verify)[^`]*`|--clear-superseded-mark in `skiff recover --help`| --group \{group\}|--peer-skip-client-san-verification/g;
   // The addon replaces these by their type, as the tests above and those of TLS check.
   const replacedByAddon = /`--insecure`|`--advertise`/;
   const namesProgram = (text) => /[ `(]--[a-z]|`skiff /.test(text.replace(programOnly, ''));
