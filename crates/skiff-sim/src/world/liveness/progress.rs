@@ -56,6 +56,14 @@ impl Progress {
             // If a write takes longer than an election timeout, so does each step of an election. It
             // also takes long to distinguish a dead disk from a slow one.
             PermanentFault::SlowDisks(ELECTION_TIMEOUT..) | PermanentFault::Stuck(_) => 5 * TIMEOUT,
+            // An election takes two writes in a row. If they outlast the timeout, candidates back off
+            // fully. Without pre-vote, one that begins during another's write then splits the vote,
+            // and the shorter timeout would leave only five rounds.
+            PermanentFault::SlowDisks(delay)
+                if 2 * delay > ELECTION_TIMEOUT && !cluster.cx.plan.knobs.pre_vote =>
+            {
+                5 * TIMEOUT
+            }
             // A faulty leader must step down first. Bootstrap first waits ten election timeouts for
             // the peer lists to close.
             _ => 2 * TIMEOUT,
