@@ -23,7 +23,9 @@ const SEED_INTERVAL: u64 = 32;
 const LARGE_BYTES: usize = 5_000;
 /// The TCP transport closes a connection with a silent lane after this time.
 const SILENCE: u64 = 2_500 * MS;
-const SUCCESSOR_WITHIN: u64 = 2 * SILENCE + SECOND;
+const STEPS_DOWN_WITHIN: u64 = 2 * SILENCE + SECOND;
+/// The two followers may split the vote several times, and back off after each.
+const ELECTION_WITHIN: u64 = 6 * SECOND;
 const STAYS_FOR: u64 = 10 * SECOND;
 
 pub(super) fn check(cluster: &Cluster<'_>) -> Step {
@@ -70,14 +72,21 @@ fn check_black_hole(cluster: &mut LabCluster<'_>, hole: BlackHole) -> Fallible {
     cluster.lab.nodes[former].process.notify(Notice::Priority(1));
     cluster.lab.nodes[former].black_hole = Some(hole);
     cluster.send(former, large_command())?;
-    for tick in 1..=SUCCESSOR_WITHIN / TICK {
+    for tick in 1..=STEPS_DOWN_WITHIN / TICK {
         cluster.lab.advance(TICK)?;
         if matches!(hole, BlackHole::Lane) && (tick * TICK).is_multiple_of(SILENCE) {
             break_connections(cluster, former)?;
         }
     }
+    must(!cluster.raft(former)?.is_leader(), || format!("the leader has stayed in {hole:?}"))?;
+    for _ in 0..ELECTION_WITHIN / TICK {
+        if cluster.common_leader().is_some() {
+            break;
+        }
+        cluster.lab.advance(TICK)?;
+    }
     let successor = cluster.common_leader().filter(|leader| *leader != former);
-    let successor = successor.ok_or_else(|| format!("the leader has stayed in {hole:?}"))?;
+    let successor = successor.ok_or_else(|| format!("no follower has taken over in {hole:?}"))?;
     cluster.request(successor, &large_command())?;
     let new_term = cluster.raft(successor)?.term();
     cluster.run_for(STAYS_FOR)?;
@@ -99,7 +108,8 @@ fn break_connections(cluster: &mut LabCluster<'_>, node: usize) -> Fallible {
 mod tests {
     #[test]
     fn a_leader_steps_down_only_if_its_entries_are_lost() {
-        for seed in 0..20 {
+        // In the last seed, the followers split the vote three times.
+        for seed in (0..20).chain([9_800_502_379]) {
             super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
