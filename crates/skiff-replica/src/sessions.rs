@@ -283,6 +283,18 @@ impl Sessions {
         }
     }
 
+    /// Whether [`admit`](Self::admit) would execute this command.
+    pub(crate) fn is_new_command(&self, id: SessionId, number: u64, time: LogTime) -> bool {
+        let session = self.sessions.get(&id);
+        session.is_some_and(|session| session.expires_at() >= time && number > session.number)
+    }
+
+    /// Whether this session is unknown, and fits within the limits after `earlier` others have opened.
+    pub(crate) fn can_open(&self, id: SessionId, earlier: usize, limits: Limits) -> bool {
+        let count = (self.sessions.len() + earlier) as u64;
+        count < limits.sessions && !self.sessions.contains_key(&id)
+    }
+
     /// Decides whether a command executes. If so, it counts as executed from now on, and the caller
     /// passes its response to [`cache_response`](Self::cache_response).
     pub(crate) fn admit(&mut self, id: SessionId, number: u64, time: LogTime) -> Verdict {

@@ -366,12 +366,14 @@ impl<M: Snapshots> Applier<M> {
         // A panic in the state machine becomes an error.
         let done = catch(|| machine.apply_batch(batch));
         let emitted = mem::take(progress.seal_items());
-        let Progress { last, current, pending, answers, failed, rejected, .. } = progress;
+        let in_progress = progress.in_progress();
+        let is_pending = progress.awaits_session_response();
+        let Progress { last, current, answers, failed, rejected, .. } = progress;
         // The batch's own error comes first, because the state machine may have ignored it.
         if let Some(failure) = failed {
             return Err(ApplyError { index: failure.index, cause: failure.error });
         }
-        done.map_err(|error| ApplyError { index: current, cause: error })?;
+        done.map_err(|error| ApplyError { index: in_progress, cause: error })?;
         // The batch may have ended early.
         let entries = &entries[..entries.partition_point(|entry| entry.index <= last.index)];
         let waiting = &waiting[..waiting.partition_point(|(index, _)| *index <= last.index)];
@@ -382,10 +384,10 @@ impl<M: Snapshots> Applier<M> {
             return Err(ApplyError::new(current.next(), reason));
         }
         // Every waiting request needs exactly one reply. Session entries have theirs in `answers`.
-        // A `pending` session command lacks its response, which must be cached for retries even if
+        // A pending session command lacks its response, which must be cached for retries even if
         // no request waits here.
         let session_replies = answers.iter().filter(|answer| answer.token.is_some()).count();
-        if responses.len() - answered + session_replies != waiting.len() || pending.is_some() {
+        if responses.len() - answered + session_replies != waiting.len() || is_pending {
             let reason = "the state machine left commands of a batch unanswered".to_owned();
             return Err(ApplyError::new(current, reason));
         }

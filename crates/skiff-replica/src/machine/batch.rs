@@ -12,9 +12,14 @@
 //! version. The third restarts the record of rejected commands.
 
 mod remaining;
+mod several;
 mod steps;
 
-use std::{collections::BTreeMap, fmt, mem, ops::RangeBounds};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt, mem,
+    ops::{Range, RangeBounds},
+};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, Payload, Position, Token};
@@ -89,6 +94,10 @@ pub(crate) struct Progress {
     pub(crate) strictness: Strictness,
     /// A session command that was taken and still needs a response.
     pub(crate) pending: Option<PendingCommand>,
+    /// The session commands that were taken, and enter the table only with their responses.
+    pub(crate) deferred: VecDeque<Entry>,
+    /// The indexes of the commands that were taken together, and still need a response.
+    pub(crate) unanswered: Range<Index>,
     /// The results of the session entries.
     pub(crate) answers: Vec<Answer>,
     /// The responses to the session commands that were executed.
@@ -108,6 +117,8 @@ pub(crate) struct Progress {
 /// Identifies a session command, so that its response can be cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingCommand {
+    /// The command's entry.
+    index: Index,
     /// The command's session.
     session: SessionId,
     /// Its sequence number in that session.
@@ -124,6 +135,17 @@ pub(crate) struct Failure {
 }
 
 impl Progress {
+    /// The command that a failure of the state machine concerns. An operator may skip that entry.
+    pub(crate) fn in_progress(&self) -> Index {
+        if self.unanswered.is_empty() { self.current } else { self.unanswered.start }
+    }
+
+    /// Whether a session command was taken and still needs a response.
+    #[inline]
+    pub(crate) fn awaits_session_response(&self) -> bool {
+        self.pending.is_some() || !self.deferred.is_empty()
+    }
+
     /// Returns the batch's items. No more may follow.
     pub(crate) fn seal_items(&mut self) -> &mut Vec<(Index, Emitted)> {
         self.emitted.get_or_insert_with(|| {
@@ -194,6 +216,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
     pub fn end_after(&mut self, index: Index) {
         self.entries.end_after(index, &mut self.progress.last);
         self.progress.taken.retain(|taken| *taken <= index);
+        self.progress.deferred.retain(|entry| entry.index <= index);
     }
 
     /// The position of the batch's last entry.
@@ -258,7 +281,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
 
     #[inline]
     fn ensure_answered(&self) -> Result<(), MachineError> {
-        if self.progress.pending.is_some() {
+        if self.progress.awaits_session_response() {
             return Err(MachineError::new("the state machine left a session command unanswered"));
         }
         Ok(())
@@ -295,22 +318,6 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         }
         self.progress.seal_items();
         Ok(None)
-    }
-
-    /// Takes as many commands as can be applied before any needs a response; none at the end. Use
-    /// it when calls into the state machine are expensive, and [respond](Self::respond_to) in
-    /// order.
-    pub fn next_commands(&mut self) -> Result<Vec<(M::Command, At)>, MachineError> {
-        let mut commands = Vec::new();
-        while let Some(one) = self.next_command()? {
-            commands.push(one);
-            // Whether a session command executes can depend on the previous response.
-            let next = self.entries.peek().map(|entry| &entry.payload);
-            if self.progress.pending.is_some() || !matches!(next, Some(Payload::Command(_))) {
-                break;
-            }
-        }
-        Ok(commands)
     }
 
     /// Adds an item to the command taken last, as [`Emitter::emit`] does. An item before the first
@@ -373,18 +380,12 @@ impl<'a, M: StateMachine> Batch<'a, M> {
         error
     }
 
-    /// Responds to the command at `index`.
-    pub fn respond_to(&mut self, index: Index, response: M::Response) {
-        self.progress.current = index;
-        self.respond(response);
-    }
-
     /// Responds to the command taken last. Every command needs a response.
     pub fn respond(&mut self, response: M::Response) {
         self.note_rejection(&response);
         // Every node encodes and caches a session's response, even without a waiting request,
         // because the client may retry at any node.
-        if let Some(PendingCommand { session, number }) = self.progress.pending.take() {
+        if let Some(PendingCommand { session, number, .. }) = self.progress.pending.take() {
             let result = response.encode_as_response(M::VERIFY_RESPONSES);
             let result = result.map_err(|error| Refused::Undecodable {
                 reason: error.reason,
@@ -479,7 +480,7 @@ impl<'a, M: StateMachine> Batch<'a, M> {
             return Ok(self.answer_unexecuted(verdict.into()));
         }
         // `respond` caches the response under this session and number.
-        self.progress.pending = Some(PendingCommand { session, number });
+        self.progress.pending = Some(PendingCommand { index: entry.index, session, number });
         Ok(Some(command))
     }
 

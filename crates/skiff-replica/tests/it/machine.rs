@@ -370,7 +370,7 @@ impl Snapshots for Far {
 }
 
 #[test]
-fn state_machine_batches_plain_commands_but_not_session_commands() {
+fn commands_are_taken_together_only_up_to_a_retry_or_another_kind_of_entry() {
     let limits = Limits { sessions: 10, bytes: 1000 };
     let begin = SessionEntry::Begin { timeout: 1_000_000, limits };
     let in_session = |index| {

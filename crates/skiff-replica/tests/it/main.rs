@@ -34,6 +34,7 @@ mod rescue;
 mod runs;
 mod secret;
 mod sessions;
+mod several_commands;
 mod snapshot_policy;
 mod stalls;
 mod status;
