@@ -91,7 +91,7 @@ fn check_quorum_without(removed: &MemberStatus, roster: &Roster) -> Result<(), E
         return Ok(());
     }
     let names: Vec<String> = absent.iter().map(|member| format!("`{}`", member.name)).collect();
-    let reason = format_args!(
+    let reason = format!(
         "etcdserver: unhealthy cluster: without `{}`, the quorum would need {}, which this member \
          cannot reach; start or remove the unreachable members first",
         removed.name,
