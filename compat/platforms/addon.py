@@ -21,7 +21,7 @@ INSTALLERS: dict[str, Command] = {
 RUNTIMES: dict[str, Command] = {
     "node": [CURRENT_NODE],
     "bun": [PROGRAMS / "bun"],
-    "deno": [PROGRAMS / "deno", "run", "--allow-ffi", "--allow-read", "--allow-sys"],
+    "deno": [PROGRAMS / "deno", "run", "--allow-ffi", "--allow-read", "--allow-sys", "--allow-env=TZ"],
 }
 
 
