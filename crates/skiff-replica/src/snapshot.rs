@@ -306,6 +306,8 @@ impl Snapshots {
                     retry_transfers(member, cx);
                 }
                 member.raft.step(now, core::Input::SnapshotTaken { position });
+                // Only the previous snapshot may have kept the log after a transfer beyond its limit.
+                self.limit_retained_log(member, cx);
                 if has_shrunk && !is_stub && cx.space().is_low() {
                     // The disk is low on space, and the previous snapshot, more than twice as
                     // large, stays until a second small one displaces it. That needs a new entry,
