@@ -44,6 +44,9 @@ class Member:
     def is_healthy(self) -> bool:
         return http_get(self.client_port, "/health")[0] == 200
 
+    def is_leader(self) -> bool:
+        return "\netcd_server_is_leader 1\n" in http_get(self.client_port, "/metrics")[1]
+
     def output(self) -> str:
         return self.process.stdout.read_text() + self.process.stderr.read_text() if self.process else ""
 
@@ -166,9 +169,26 @@ class History:
     def _promote(self) -> None:
         for learner in self.members:
             if learner.is_learner:
-                self._call(f"member promote {self._id_of(learner)}")
+                self._request_promotion(self._id_of(learner))
                 learner.is_learner = False
                 self._wait_until_serving(learner)
+
+    def _request_promotion(self, member_id: str) -> None:
+        """Asks the leader, because a follower of etcd forwards the request without its login.
+
+        A request that times out may still take effect, so the list of members decides.
+        """
+        witness = self.random.choice(self.voters)
+        state = self.random.getstate()
+
+        def is_promoted() -> bool:
+            for leader in filter(Member.is_leader, self.voters):
+                self._attempt(f"member promote {member_id}", [leader])
+            listed = json.loads(self._call("member list --write-out=json", [witness]))["members"]
+            self.random.setstate(state)
+            return any(f"{one['ID']:x}" == member_id and not one.get("isLearner") for one in listed)
+
+        wait_for(f"the promotion of {member_id}", is_promoted, timeout=60)
 
     def _repeat_add(self) -> None:
         """etcd commits this change, and then rejects it."""
