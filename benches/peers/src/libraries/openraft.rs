@@ -3,63 +3,30 @@
 mod log;
 mod machine;
 mod network;
+mod types;
 
-use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, io, sync::Arc, time::Duration};
 
 use anyhow::Result;
-use bytes::Bytes;
 use openraft::{
-    Config, EmptyNode, OptionalSend, RaftTypeConfig, SnapshotPolicy, impls, vote::RaftLeaderId,
+    Config,
+    storage::IOFlushed,
+    type_config::alias::{EntryOf, VoteOf},
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
 
-use self::{log::Log, machine::Machine, network::Network};
+use self::{
+    log::{Disk, Log},
+    machine::Machine,
+    network::Network,
+    types::{Command, Raft, Types, base_config},
+};
 use super::{Cluster, Runtime};
 use crate::{
     load::Caller,
     payload::{self, Tally},
 };
-
-/// Entries between snapshots, and entries kept after one.
-const LOG_ENTRIES: u64 = 20_000;
-
-/// Differs from `declare_raft_types!` in its lighter responder, node and leader ID.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Types;
-
-impl RaftTypeConfig for Types {
-    type D = Command;
-    type R = u64;
-    type NodeId = u64;
-    type Node = EmptyNode;
-    type Term = u64;
-    type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
-    type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = impls::EntryPayload<Command, u64, EmptyNode>;
-    type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
-    type Responder<T: OptionalSend + 'static> = impls::OneshotResponder<Self, T>;
-    type Batch<T: OptionalSend + 'static> = impls::InlineBatch<T>;
-    type AsyncRuntime = impls::TokioRuntime;
-    type ErrorSource = impls::BoxedErrorSource;
-}
-
-type Raft = openraft::Raft<Types, Machine>;
-
-#[derive(Clone, Debug)]
-struct Command(Bytes);
-
-impl Command {
-    fn checksum(&self) -> u64 {
-        payload::checksum(&self.0)
-    }
-}
-
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Settings {
@@ -106,6 +73,19 @@ impl fmt::Display for Settings {
     }
 }
 
+#[derive(Clone)]
+struct NoDisk;
+
+impl Disk for NoDisk {
+    async fn save_vote(&self, _: &VoteOf<Types>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn append<'a>(&self, _: impl Iterator<Item = &'a EntryOf<Types>>, flushed: IOFlushed<Types>) {
+        flushed.io_completed(Ok(()));
+    }
+}
+
 pub(crate) struct Nodes {
     /// The first is the leader.
     nodes: Vec<Raft>,
@@ -133,17 +113,14 @@ async fn bootstrap(settings: Settings) -> Result<Vec<Raft>> {
         election_timeout_max: 4000,
         max_payload_entries: settings.max_payload_entries,
         broadcast_submitted_on_append: Some(settings.broadcast_on_append),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(LOG_ENTRIES),
-        max_in_snapshot_log_to_keep: LOG_ENTRIES,
-        replication_lag_threshold: 4 * LOG_ENTRIES,
-        ..Config::default()
+        ..base_config()
     };
     let config = Arc::new(config.validate()?);
     let network = Network::new(settings.streamed);
     let mut nodes = Vec::new();
     for id in 0..3 {
         let (config, network) = (Arc::clone(&config), network.clone());
-        nodes.push(Raft::new(id, config, network, Log::default(), Machine::default()).await?);
+        nodes.push(Raft::new(id, config, network, Log::new(NoDisk), Machine::default()).await?);
     }
     network.connect(&nodes);
     nodes[0].initialize(BTreeSet::from([0, 1, 2])).await?;

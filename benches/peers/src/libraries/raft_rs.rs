@@ -42,6 +42,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// No deployment can place its nodes so, and the suite reports it apart.
+    pub(crate) fn is_one_task(self) -> bool {
+        self.placement == Placement::OneTask
+    }
+
     pub(crate) fn candidates(runtime: Runtime, tune: bool) -> Vec<Self> {
         let base = Self {
             placement: Placement::Tasks,

@@ -13,6 +13,7 @@ use crate::{
 
 const OPENRAFT: &str = "openraft";
 const RAFT_RS: &str = "raft-rs";
+const RAFT_RS_ONE_TASK: &str = "raft-rs, one task";
 /// Commands in flight in the pipelined row.
 const PIPELINE_DEPTH: u64 = 1024;
 const GROUPS: [(&str, Runtime, Encoding); 4] = [
@@ -27,7 +28,7 @@ pub(super) async fn run(args: &Args) -> Report {
         name: "memory",
         title: "Three nodes in one process, memory logs, 64-byte commands".into(),
         axis: "Callers",
-        systems: &[SKIFF, OPENRAFT, RAFT_RS],
+        systems: &[SKIFF, OPENRAFT, RAFT_RS, RAFT_RS_ONE_TASK],
         metrics: const { &[Metric::higher("Commands/s")] },
         ..Report::default()
     };
@@ -67,9 +68,12 @@ fn contestants(
             all.push((OPENRAFT, settings.to_string(), Library::Openraft(settings)));
         }
     }
-    let candidates = raft_rs::Settings::candidates(runtime, tune);
-    for settings in report.shortlist(row, RAFT_RS, candidates, tune) {
-        all.push((RAFT_RS, settings.to_string(), Library::RaftRs(settings)));
+    let candidates = raft_rs::Settings::candidates(runtime, tune).into_iter();
+    let (together, apart) = candidates.partition(|settings| settings.is_one_task());
+    for (system, candidates) in [(RAFT_RS, apart), (RAFT_RS_ONE_TASK, together)] {
+        for settings in report.shortlist(row, system, candidates, tune) {
+            all.push((system, settings.to_string(), Library::RaftRs(settings)));
+        }
     }
     all
 }

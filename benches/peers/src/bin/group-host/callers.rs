@@ -1,4 +1,4 @@
-//! The callers, which are the same for Skiff and raft-rs.
+//! The callers, which are the same for all libraries.
 
 use std::time::Duration;
 

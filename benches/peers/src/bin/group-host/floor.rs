@@ -7,10 +7,7 @@
 //! isolation of state machines, so the rate is an upper bound for a real host.
 
 mod engine;
-mod frame;
 mod group;
-mod journal;
-mod network;
 
 use std::{
     net::TcpListener,
@@ -26,11 +23,11 @@ use tokio::sync::oneshot;
 use self::{
     engine::{Engine, Input},
     group::{Group, Status},
-    journal::Journal,
-    network::Network,
 };
 use crate::{
     callers::{self, Replica},
+    journal::Journal,
+    network::Network,
     protocol::{NAMES, Placement},
     requests::Handler,
     wait,

@@ -3,11 +3,15 @@
 //! It is a separate program, so that it can be built against another version of Skiff. It may
 //! therefore use only the API of Skiff 0.1.1.
 //!
-//! Its arguments are `skiff` or `raft-rs`, and a [`Placement`] as JSON. It reads a command from each
-//! line of its input, such as `start 1000`, and prints a line of JSON in reply.
+//! Its arguments are `skiff`, `openraft` or `raft-rs`, and a [`Placement`] as JSON. It reads a command
+//! from each line of its input, such as `start 1000`, and prints a line of JSON in reply.
 
 mod callers;
 mod floor;
+mod frame;
+mod journal;
+mod network;
+mod openraft_host;
 mod requests;
 mod skiff_host;
 
@@ -29,7 +33,9 @@ use std::env;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{floor::Floor, protocol::Placement, skiff_host::SkiffHost};
+use crate::{
+    floor::Floor, openraft_host::OpenraftHost, protocol::Placement, skiff_host::SkiffHost,
+};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -40,7 +46,8 @@ async fn main() -> Result<()> {
     let placement: Placement = serde_json::from_str(placement).context("invalid placement")?;
     match library.as_str() {
         "skiff" => requests::serve(SkiffHost::listen(placement).await?).await,
+        "openraft" => requests::serve(OpenraftHost::listen(placement)?).await,
         "raft-rs" => requests::serve(Floor::listen(placement)?).await,
-        _ => bail!("unknown library {library:?}; expected skiff or raft-rs"),
+        _ => bail!("unknown library {library:?}; expected skiff, openraft or raft-rs"),
     }
 }

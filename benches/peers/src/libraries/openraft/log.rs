@@ -1,4 +1,4 @@
-//! A memory log for openraft.
+//! A log for openraft that reads from memory, and passes its writes to a [`Disk`].
 
 use std::{
     collections::VecDeque,
@@ -15,8 +15,22 @@ use openraft::{
 
 use super::Types;
 
-#[derive(Clone, Default)]
-pub(super) struct Log(Arc<RwLock<State>>);
+pub(super) trait Disk: Clone + Send + Sync + 'static {
+    fn save_vote(&self, vote: &VoteOf<Types>) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Completes `flushed` once the entries are durable.
+    fn append<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a EntryOf<Types>>,
+        flushed: IOFlushed<Types>,
+    );
+}
+
+#[derive(Clone)]
+pub(super) struct Log<D> {
+    state: Arc<RwLock<State>>,
+    disk: D,
+}
 
 #[derive(Default)]
 struct State {
@@ -33,17 +47,21 @@ impl State {
     }
 }
 
-impl Log {
+impl<D> Log<D> {
+    pub(super) fn new(disk: D) -> Self {
+        Self { state: Arc::default(), disk }
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl RaftLogReader<Types> for Log {
+impl<D: Disk> RaftLogReader<Types> for Log<D> {
     async fn try_get_log_entries<R: RangeBounds<u64>>(
         &mut self,
         range: R,
@@ -67,7 +85,7 @@ impl RaftLogReader<Types> for Log {
     }
 }
 
-impl RaftLogStorage<Types> for Log {
+impl<D: Disk> RaftLogStorage<Types> for Log<D> {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
@@ -82,15 +100,17 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         self.write().vote = Some(*vote);
-        Ok(())
+        self.disk.save_vote(vote).await
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = EntryOf<Types>>,
     {
-        self.write().entries.extend(entries);
-        flushed.io_completed(Ok(()));
+        let mut state = self.write();
+        let start = state.entries.len();
+        state.entries.extend(entries);
+        self.disk.append(state.entries.range(start..), flushed);
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use crate::{
     suites::{ROUNDS, rotated},
 };
 
+const OPENRAFT: &str = "openraft";
 const FLOOR: &str = "raft-rs (upper bound)";
 const RA: &str = "ra (untuned)";
 const METRICS: [Metric; 4] = [
@@ -40,7 +41,7 @@ pub(crate) async fn run_rates(args: &Args, program: &Path) -> Result<Report> {
         name: "groups",
         title: "Three hosts, 1,024 callers, durable commands of 256 B".into(),
         axis: "Groups",
-        systems: &[SKIFF, FLOOR],
+        systems: &[SKIFF, OPENRAFT, FLOOR],
         baselines: &[BASELINE, RA],
         metrics: if args.baseline_host.is_some() { &METRICS } else { &METRICS[..=CPU] },
         ..Report::default()
@@ -66,6 +67,7 @@ async fn spawn(args: &Args, program: &Path) -> Result<Vec<Contestant>> {
     for (system, program) in versions(args, program) {
         all.push(Contestant { system, hosts: Hosts::skiff(&dir, program).await? });
     }
+    all.push(Contestant { system: OPENRAFT, hosts: Hosts::openraft(&dir, program).await? });
     all.push(Contestant { system: FLOOR, hosts: Hosts::floor(&dir, program).await? });
     if let Some(prefix) = &args.ra {
         all.push(Contestant { system: RA, hosts: Hosts::ra(&dir, prefix).await? });

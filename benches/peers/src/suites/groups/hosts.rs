@@ -1,4 +1,4 @@
-//! Three host processes of Skiff, raft-rs or ra.
+//! Three host processes of Skiff, openraft, raft-rs or ra.
 
 use std::{
     fs,
@@ -74,6 +74,10 @@ impl Hosts {
     /// Skiff hosts that reach each other through the proxies of `counter`.
     pub(super) async fn counted(dir: &Path, program: &Path, counter: &mut Counter) -> Result<Self> {
         Self::of_library(dir, program, "skiff", Some(counter)).await
+    }
+
+    pub(super) async fn openraft(dir: &Path, program: &Path) -> Result<Self> {
+        Self::of_library(dir, program, "openraft", None).await
     }
 
     pub(super) async fn floor(dir: &Path, program: &Path) -> Result<Self> {

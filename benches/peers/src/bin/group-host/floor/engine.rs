@@ -4,14 +4,12 @@ use std::sync::mpsc::Receiver;
 
 use anyhow::Result;
 use bytes::Bytes;
+use protobuf::Message as _;
+use raft::eraftpb::Message;
 use tokio::sync::oneshot;
 
-use super::{
-    frame,
-    group::{Group, Status},
-    journal::Journal,
-    network::Network,
-};
+use super::group::{Group, Status};
+use crate::{frame, journal::Journal, network::Network};
 
 pub(super) enum Input {
     Propose { group: usize, command: Bytes, reply: oneshot::Sender<u64> },
@@ -54,8 +52,8 @@ impl Engine {
             Input::Frame(records) => {
                 let mut rest = &records[..];
                 while !rest.is_empty() {
-                    let (group, message) = frame::take_message(&mut rest)?;
-                    self.groups[group].step(message)?;
+                    let (group, message) = frame::take_record(&mut rest)?;
+                    self.groups[group].step(Message::parse_from_bytes(message)?)?;
                     self.active.push(group);
                 }
             }

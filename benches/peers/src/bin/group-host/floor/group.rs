@@ -4,17 +4,31 @@ use std::{collections::VecDeque, mem};
 
 use anyhow::Result;
 use bytes::Bytes;
+use protobuf::CodedOutputStream;
 use raft::{
     Config, INVALID_ID, NO_LIMIT, RawNode, Ready, StateRole,
     eraftpb::{Entry, Message, MessageType},
 };
 use tokio::sync::oneshot;
 
-use super::{journal::Journal, network::Network};
 use crate::{
+    frame::Record,
+    journal::Journal,
+    network::Network,
     payload::{self, Tally},
     raft_log::Log,
 };
+
+struct Protobuf<'a, M>(&'a M);
+
+impl<M: protobuf::Message> Record for Protobuf<'_, M> {
+    fn append_to(&self, bytes: &mut Vec<u8>) -> Result<()> {
+        let start = bytes.len();
+        bytes.resize(start + self.0.compute_size() as usize, 0);
+        let mut output = CodedOutputStream::bytes(&mut bytes[start..]);
+        Ok(self.0.write_to_with_cached_sizes(&mut output)?)
+    }
+}
 
 pub(super) struct Status {
     pub(super) has_leader: bool,
@@ -93,14 +107,14 @@ impl Group {
             return Ok(());
         }
         let mut ready = self.raw.ready();
-        network.enqueue(self.number, &ready.take_messages())?;
+        self.send(network, &ready.take_messages())?;
         self.apply(&ready.take_committed_entries());
         for entry in ready.entries() {
-            journal.append(self.number, entry)?;
+            journal.append(self.number, &Protobuf(entry))?;
         }
         // A new commit index alone need not be durable.
         if let Some(state) = ready.hs().filter(|_| ready.must_sync()) {
-            journal.append(self.number, state)?;
+            journal.append(self.number, &Protobuf(state))?;
         }
         self.raw.mut_store().append(ready.take_entries());
         self.unsynced = Some(ready);
@@ -110,12 +124,19 @@ impl Group {
     /// Queues the votes and acknowledgements, and applies what the sync has committed.
     pub(super) fn after_sync(&mut self, network: &mut Network) -> Result<()> {
         let Some(mut ready) = self.unsynced.take() else { return Ok(()) };
-        network.enqueue(self.number, &ready.take_persisted_messages())?;
+        self.send(network, &ready.take_persisted_messages())?;
         let light = self.raw.advance(ready);
-        network.enqueue(self.number, light.messages())?;
+        self.send(network, light.messages())?;
         self.apply(light.committed_entries());
         self.raw.advance_apply();
         self.compact();
+        Ok(())
+    }
+
+    fn send(&self, network: &mut Network, messages: &[Message]) -> Result<()> {
+        for message in messages {
+            network.enqueue(message.to as usize - 1, self.number, &Protobuf(message))?;
+        }
         Ok(())
     }
 

@@ -1,37 +1,40 @@
 //! The format of the network and the journal.
 //!
-//! A frame has a length, a CRC-32C and records. A record has a group, a length and a protobuf
-//! message. Each number takes four bytes.
+//! A frame has a length, a CRC-32C and records. A record has a group, a length and a message in
+//! its library's encoding. Each number takes four bytes.
 
 use std::io::Read;
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, BufMut};
-use protobuf::{CodedOutputStream, Message as Protobuf};
-use raft::eraftpb::Message;
 
 const HEADER_BYTES: usize = 8;
 
+/// The content of a record.
+pub(crate) trait Record {
+    fn append_to(&self, bytes: &mut Vec<u8>) -> Result<()>;
+}
+
 /// A frame that is being filled.
-pub(super) struct Frame(Vec<u8>);
+pub(crate) struct Frame(Vec<u8>);
 
 impl Frame {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(vec![0; HEADER_BYTES])
     }
 
-    pub(super) fn push(&mut self, group: usize, record: &impl Protobuf) -> Result<()> {
-        let length = record.compute_size();
+    pub(crate) fn push(&mut self, group: usize, record: &impl Record) -> Result<()> {
         self.0.put_u32(group.try_into()?);
-        self.0.put_u32(length);
         let start = self.0.len();
-        self.0.resize(start + length as usize, 0);
-        let mut output = CodedOutputStream::bytes(&mut self.0[start..]);
-        Ok(record.write_to_with_cached_sizes(&mut output)?)
+        self.0.put_u32(0);
+        record.append_to(&mut self.0)?;
+        let (mut length, content) = self.0[start..].split_at_mut(size_of::<u32>());
+        length.put_u32(content.len().try_into()?);
+        Ok(())
     }
 
     /// Passes the frame to `write` unless it is empty, and starts the next frame.
-    pub(super) fn flush(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
+    pub(crate) fn flush(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
         let (mut header, records) = self.0.split_at_mut(HEADER_BYTES);
         if records.is_empty() {
             return Ok(());
@@ -45,7 +48,7 @@ impl Frame {
 }
 
 /// Returns the records of the next frame, or `None` if the connection has ended.
-pub(super) fn read(stream: &mut impl Read) -> Result<Option<Vec<u8>>> {
+pub(crate) fn read(stream: &mut impl Read) -> Result<Option<Vec<u8>>> {
     let mut header = [0; HEADER_BYTES];
     if stream.read_exact(&mut header).is_err() {
         return Ok(None);
@@ -57,10 +60,9 @@ pub(super) fn read(stream: &mut impl Read) -> Result<Option<Vec<u8>>> {
     Ok(Some(records))
 }
 
-/// Removes the first record, and returns its group and its message.
-pub(super) fn take_message(records: &mut &[u8]) -> Result<(usize, Message)> {
+/// Removes the first record, and returns its group and its content.
+pub(crate) fn take_record<'a>(records: &mut &'a [u8]) -> Result<(usize, &'a [u8])> {
     let group = records.try_get_u32()? as usize;
     let length = records.try_get_u32()? as usize;
-    let message = records.split_off(..length).context("a record is truncated")?;
-    Ok((group, Message::parse_from_bytes(message)?))
+    Ok((group, records.split_off(..length).context("a record is truncated")?))
 }

@@ -4,19 +4,19 @@ use std::{fs::File, io::Write, os::unix::fs::FileExt, path::Path};
 
 use anyhow::Result;
 
-use super::frame::Frame;
+use crate::frame::{Frame, Record};
 
 const FILE_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 4096;
 
-pub(super) struct Journal {
+pub(crate) struct Journal {
     file: File,
     offset: usize,
     frame: Frame,
 }
 
 impl Journal {
-    pub(super) fn create(dir: &Path) -> Result<Self> {
+    pub(crate) fn create(dir: &Path) -> Result<Self> {
         let mut file = File::create(dir.join("journal"))?;
         // With all blocks written beforehand, a sync changes no metadata.
         for _ in 0..FILE_BYTES / PAGE_BYTES {
@@ -26,12 +26,12 @@ impl Journal {
         Ok(Self { file, offset: 0, frame: Frame::new() })
     }
 
-    pub(super) fn append(&mut self, group: usize, record: &impl protobuf::Message) -> Result<()> {
+    pub(crate) fn append(&mut self, group: usize, record: &impl Record) -> Result<()> {
         self.frame.push(group, record)
     }
 
     /// Makes the appended records durable, if there are any.
-    pub(super) fn sync(&mut self) -> Result<()> {
+    pub(crate) fn sync(&mut self) -> Result<()> {
         self.frame.flush(|bytes| {
             // A torn write must not corrupt a page of the previous frame.
             bytes.resize(bytes.len().next_multiple_of(PAGE_BYTES), 0);

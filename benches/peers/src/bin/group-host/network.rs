@@ -7,24 +7,23 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use raft::eraftpb::Message;
 
-use super::frame::{self, Frame};
+use crate::frame::{self, Frame, Record};
 use crate::protocol::Placement;
 
-pub(super) struct Network {
+pub(crate) struct Network {
     peers: Vec<Peer>,
 }
 
 struct Peer {
-    id: u64,
+    position: usize,
     stream: TcpStream,
     frame: Frame,
 }
 
 impl Network {
     /// All hosts must be listening. A thread per peer passes the received frames to `deliver`.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         placement: &Placement,
         listener: &TcpListener,
         deliver: impl Fn(Vec<u8>) -> Result<()> + Clone + Send + 'static,
@@ -34,7 +33,7 @@ impl Network {
             if position != placement.position {
                 let stream = TcpStream::connect(address)?;
                 stream.set_nodelay(true)?;
-                peers.push(Peer { id: position as u64 + 1, stream, frame: Frame::new() });
+                peers.push(Peer { position, stream, frame: Frame::new() });
             }
         }
         for stream in listener.incoming().take(peers.len()) {
@@ -42,22 +41,20 @@ impl Network {
             let deliver = deliver.clone();
             thread::spawn(move || {
                 if let Err(error) = receive(stream, deliver) {
-                    eprintln!("a raft-rs connection failed: {error:#}");
+                    eprintln!("a connection failed: {error:#}");
                 }
             });
         }
         Ok(Self { peers })
     }
 
-    pub(super) fn enqueue(&mut self, group: usize, messages: &[Message]) -> Result<()> {
-        for message in messages {
-            let peer = self.peers.iter_mut().find(|peer| peer.id == message.to);
-            peer.context("a message has an unknown recipient")?.frame.push(group, message)?;
-        }
-        Ok(())
+    /// `to` is the position of a host.
+    pub(crate) fn enqueue(&mut self, to: usize, group: usize, message: &impl Record) -> Result<()> {
+        let peer = self.peers.iter_mut().find(|peer| peer.position == to);
+        peer.context("a message has an unknown recipient")?.frame.push(group, message)
     }
 
-    pub(super) fn flush(&mut self) -> Result<()> {
+    pub(crate) fn flush(&mut self) -> Result<()> {
         for Peer { stream, frame, .. } in &mut self.peers {
             frame.flush(|bytes| Ok(stream.write_all(bytes)?))?;
         }
