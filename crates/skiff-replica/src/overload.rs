@@ -19,8 +19,10 @@
 //!    commands that free space, which may wait longer than the others.
 //! 3. Shedding spares callers with longer timeouts than the refused one. Otherwise one impatient caller
 //!    could fail a pipeline that works.
-//! 4. Shedding ends once the queues have been *calm*, that is nearly empty, for a short time since the
-//!    last refusal. Bursts that merely exceed the short backlog therefore cannot keep it going.
+//! 4. Shedding ends once the queues have been *calm*, that is nearly empty, for a short time without
+//!    a refusal. Bursts that merely exceed the short backlog therefore cannot keep it going.
+//!
+//! While it sheds load, the leader also pauses for [`followers`] that have fallen behind.
 //!
 //! A follower that gets such refusals *throttles* its forwarding, or its own link would fill with
 //! commands that the leader refuses. Each refusal lowers its limit of unanswered bytes by that
@@ -35,23 +37,32 @@
 //! a second the backlog is ten commands, and the next is refused. From then on the leader accepts a
 //! command only behind at most three others. Ten commands a second succeed, and ten fail at once.
 
+mod followers;
 mod meter;
 
 use bytes::Bytes;
-use skiff_core::{Instant, Term};
+use skiff_core::{Index, Instant, NodeId, Raft, Term};
+use skiff_transport::Body;
 
-use self::meter::{Meter, Reading};
+use self::{
+    followers::Followers,
+    meter::{Meter, Reading},
+};
 use crate::{
     apply::Member,
+    context::Context,
     event::Event,
     local::{Local, MILLISECOND, SECOND},
 };
 
 /// The longest wait while the leader sheds load, unless the queue's steps take longer.
 const SHORT_WAIT: u64 = 500 * MILLISECOND;
-/// Shedding and throttling end at the latest after this time without a refusal, or after two timeouts.
-/// A backlog that has drained takes about that long to come back.
-const QUIET_TIME: u64 = 2 * SECOND;
+/// Throttling ends after this time without a refusal, or after two timeouts. A backlog that has drained
+/// takes about that long to come back.
+const THROTTLING_TIME: u64 = 2 * SECOND;
+/// The same for shedding, if the queues do not become calm. It is longer, because the leader has nothing
+/// to refuse while its followers throttle.
+const SHEDDING_TIME: u64 = 5 * THROTTLING_TIME;
 /// The longest wait in a calm queue.
 const CALM_WAIT: u64 = SHORT_WAIT / 8;
 
@@ -64,10 +75,9 @@ pub(crate) struct Overload {
     /// Counts the committed entries until they are applied.
     applies: Meter,
     shedding: RecentTimeout,
-    /// The nanoseconds for which the queues have been calm since the last refusal.
-    calm_time: u64,
-    /// When they were last observed, if they were calm then.
-    calm_at: Option<Instant>,
+    /// Since when the queues have been calm without a refusal.
+    calm_since: Option<Instant>,
+    followers: Followers,
     urgent: RecentTimeout,
     throttling: RecentTimeout,
     /// While a follower throttles: the most bytes of commands that may await the leader's answer.
@@ -96,13 +106,13 @@ impl RecentTimeout {
 
     /// Returns `false` for a command whose timeout is far shorter than the recent ones, and so says nothing
     /// about them.
-    fn record_refusal(&mut self, left: u64, now: Instant) -> bool {
+    fn record_refusal(&mut self, left: u64, memory: u64, now: Instant) -> bool {
         if !self.covers(left, now) {
             self.nanos = left;
         } else if left < self.nanos / 2 {
             return false;
         }
-        self.forgotten_at = now.after(QUIET_TIME.max(self.nanos.saturating_mul(2)));
+        self.forgotten_at = now.after(memory.max(self.nanos.saturating_mul(2)));
         true
     }
 }
@@ -132,7 +142,8 @@ pub(crate) struct Ahead {
 impl Overload {
     /// Called after every step.
     #[inline]
-    pub(crate) fn observe(&mut self, member: &Member, now: Instant) {
+    pub(crate) fn observe(&mut self, member: &Member, cx: &mut Context) {
+        let now = cx.local.now;
         let raft = &member.raft;
         if !raft.is_leader() {
             return;
@@ -151,14 +162,39 @@ impl Overload {
         if is_shedding {
             let is_calm = self.commits.drains_within(uncommitted.waiting, CALM_WAIT)
                 && self.applies.drains_within(unapplied.waiting, CALM_WAIT);
-            self.observe_calm(is_calm, now);
+            self.observe_shedding(is_calm, member, cx);
         }
     }
 
-    fn observe_calm(&mut self, is_calm: bool, now: Instant) {
-        self.calm_time += self.calm_at.map_or(0, |at| now.since(at));
-        self.calm_at = is_calm.then_some(now);
-        if self.calm_time >= SHORT_WAIT {
+    /// A voter has answered a poll.
+    pub(crate) fn progress_received(
+        &mut self,
+        from: NodeId,
+        applied: Index,
+        raft: &Raft,
+        now: Instant,
+    ) {
+        self.followers.reported(from, applied, raft.round_trip(), now);
+    }
+
+    #[cold]
+    fn observe_shedding(&mut self, is_calm: bool, member: &Member, cx: &mut Context) {
+        let now = cx.local.now;
+        let applied = member.applied();
+        if self.followers.observe(applied, is_calm, now) {
+            let me = cx.local.id();
+            for voter in member.raft.membership().voters.iter().filter(|id| **id != me) {
+                cx.peers.send_to(
+                    *voter,
+                    Body::Progress { applied, is_reply: false },
+                    &mut cx.local,
+                );
+            }
+        }
+        // A pause empties the queues, although the load goes on.
+        if !is_calm || self.followers.is_pausing() {
+            self.calm_since = None;
+        } else if now.since(*self.calm_since.get_or_insert(now)) >= SHORT_WAIT {
             self.shedding = RecentTimeout::default();
         }
     }
@@ -171,7 +207,13 @@ impl Overload {
     /// Whether a leader admits any command with this time left, behind `ahead`.
     #[inline]
     pub(crate) fn has_time(&self, member: &Member, ahead: Ahead, left: u64, now: Instant) -> bool {
-        self.fits(member, ahead, self.budget(left, now), now)
+        self.fits(member, ahead, self.budget(left, now), now) && !self.pauses(left, now)
+    }
+
+    /// Whether a command with this time left must wait for a follower to catch up.
+    #[inline]
+    fn pauses(&self, left: u64, now: Instant) -> bool {
+        self.followers.is_pausing() && self.shedding.covers(left, now)
     }
 
     /// Whether a leader admits an entry with this command, or without one. A refusal starts or
@@ -194,13 +236,13 @@ impl Overload {
         }
         let fits = |budget| self.fits(member, Ahead::default(), budget, now);
         let budget = self.budget(left, now);
-        if fits(budget) {
-            return true;
-        }
         // Only a command that would be refused is decoded.
-        if command.is_some_and(|command| local.settings.class_of(command).frees_space)
-            && fits(TimeBudget { frees_space: true, ..budget })
-        {
+        let frees_space = || command.is_some_and(|it| local.settings.class_of(it).frees_space);
+        if fits(budget) {
+            // A pause is no sign of overload, so it does not continue the shedding.
+            return !self.pauses(left, now) || frees_space();
+        }
+        if frees_space() && fits(TimeBudget { frees_space: true, ..budget }) {
             return true;
         }
         // A refusal that only makes room for urgent commands must not shed those with long timeouts.
@@ -209,9 +251,8 @@ impl Overload {
         if self.shedding.get(now).is_none() {
             local.emit(Event::Remark(OVERLOADED.to_owned()));
         }
-        if self.shedding.record_refusal(missed, now) {
-            self.calm_time = 0;
-            self.calm_at = None;
+        if self.shedding.record_refusal(missed, SHEDDING_TIME, now) {
+            self.calm_since = None;
         }
         false
     }
@@ -261,13 +302,13 @@ impl Overload {
             None => unanswered,
         };
         self.forwarding_bytes = limit.saturating_sub(size);
-        self.throttling.record_refusal(left, now);
+        self.throttling.record_refusal(left, THROTTLING_TIME, now);
     }
 
     /// A refusal has come after its command's deadline, so the link to the leader is already full.
     pub(crate) fn forward_refused_late(&mut self, now: Instant) {
         self.forwarding_bytes = 0;
-        self.throttling.record_refusal(self.last_left, now);
+        self.throttling.record_refusal(self.last_left, THROTTLING_TIME, now);
     }
 
     pub(crate) const fn forward_succeeded(&mut self, size: usize) {

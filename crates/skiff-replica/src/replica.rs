@@ -299,7 +299,7 @@ impl Replica {
             // itself.
             member.log_time(&self.cx.local);
             self.retention.finish_step(member, &mut self.cx);
-            self.overload.observe(member, self.cx.local.now);
+            self.overload.observe(member, &mut self.cx);
         }
         self.cx.requests.trim();
         // This comes last, because the checks above may have created work.

@@ -74,7 +74,7 @@ impl Replica {
         }
     }
 
-    /// Answers a leader that seeks a successor.
+    /// Answers a leader that seeks a successor or sheds load.
     pub(super) fn report_progress(&mut self, link: LinkId) {
         self.send_profile(link);
         // The profile is the whole answer of a node that cannot lead.

@@ -202,10 +202,13 @@ impl Replica {
             Body::OldCopy { reason } if is_ours && self.phase.knows_member(from) => {
                 self.exit_stale(link, reason)
             }
-            // A leader that seeks a successor asks for the applied index; the next arm is the
-            // reply.
+            // A leader that seeks a successor or sheds load asks for the applied index; the next arm
+            // is the reply.
             Body::Progress { is_reply: false, .. } if is_ours => self.report_progress(link),
             Body::Progress { applied, .. } if is_ours => {
+                if let Some(member) = self.phase.member() {
+                    self.overload.progress_received(from, applied, &member.raft, self.cx.local.now);
+                }
                 self.transfers.progress_received(from, applied);
                 self.seek_successor();
             }

@@ -1070,6 +1070,15 @@ mutants! {
     /// Shedding goes on while the queues are empty.
     SheddingOutlastsLoad("shedding-outlasts-load", Clusters, "overload", "",
         "After one overload, bursts within their deadlines keep failing."),
+    /// Shedding ends after two seconds without a refusal, although the leader is busy.
+    SheddingEndsInLull("shedding-ends-in-lull", Clusters, "overload", "",
+        "The backlog grows back, and commands time out."),
+    /// A leader that sheds load never pauses for a follower.
+    FollowersLeftBehind("followers-left-behind", Clusters, "overload", "",
+        "Under overload, reads on a follower time out."),
+    /// The pauses for a follower have no budget.
+    SlowFollowerSetsPace("slow-follower-sets-pace", Clusters, "overload", "",
+        "Under overload, the cluster is as slow as its slowest voter."),
     /// A follower learns nothing from a refusal that has missed its deadline.
     LateRefusalIgnored("late-refusal-ignored", Clusters, "overload", "",
         "A follower's full link stays full, and all its commands time out."),

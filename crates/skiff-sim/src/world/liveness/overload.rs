@@ -4,6 +4,7 @@
 //! commands a second, and clients send more without waiting for the answers. Most of the capacity must
 //! go to commands that succeed, few may end with an unknown outcome, reads must get through, and the
 //! cluster must serve again soon after the load. Bursts and a stall must fail nothing, before and after it.
+//! A slightly slower follower must still serve reads, and a far slower one must not slow the others down.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +48,17 @@ struct Load {
     timeout: u64,
     /// Whether the clients also send commands to the followers.
     is_forwarded: bool,
+    /// The node that gets the reads, as an offset from the leader.
+    reader: usize,
 }
+
+const TWICE_THE_CAPACITY: Load = Load {
+    resource: Resource::StateMachine,
+    percent: 200,
+    timeout: SECOND,
+    is_forwarded: false,
+    reader: 0,
+};
 
 /// The results of the requests that were sent in one phase.
 #[derive(Debug, Default)]
@@ -69,9 +80,12 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Step {
         percent: pick(random, &[140, 200, 1_000]),
         timeout: pick(random, &[1, 3]) * SECOND,
         is_forwarded: random.bool(),
+        reader: 0,
     };
     cx.check("overload", check_load(cx.plan.seed, load))?;
-    cx.check("overload", check_full_forwarding_link(cx.plan.seed))
+    cx.check("overload", check_full_forwarding_link(cx.plan.seed))?;
+    cx.check("overload", check_slower_followers(cx.plan.seed))?;
+    cx.check("overload", check_lulls(cx.plan.seed))
 }
 
 fn check_load(seed: u64, load: Load) -> Fallible {
@@ -94,9 +108,39 @@ fn check_full_forwarding_link(seed: u64) -> Fallible {
         cluster.send_within(follower, command(), SECOND)?;
     }
     let load =
-        Load { resource: Resource::Link, percent: 1_000, timeout: SECOND, is_forwarded: true };
+        Load { resource: Resource::Link, percent: 1_000, is_forwarded: true, ..TWICE_THE_CAPACITY };
     send_for(cluster, load, 5 * SECOND, &mut Results::default())?;
     Ok(check_steady(cluster, load).map_err(|error| format!("{error}, behind a full link"))?)
+}
+
+fn check_slower_followers(seed: u64) -> Fallible {
+    // Only the first of these followers gets the reads.
+    for (percent, reader) in [(108, 1), (140, 0), (300, 0)] {
+        let plan = SimPlan::new(seed, 3, 0);
+        let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+        let load = Load { reader, ..TWICE_THE_CAPACITY };
+        limit(cluster, load.resource);
+        let [follower, _] = cluster.followers();
+        cluster.lab.nodes[follower].process.apply_time = COMMAND_TIME * percent / 100;
+        send_for(cluster, load, 20 * SECOND, &mut Results::default())?;
+        let checked = check_steady(cluster, load);
+        checked.map_err(|error| format!("{error}, beside a follower that takes {percent} %"))?;
+    }
+    Ok(())
+}
+
+/// In a lull the leader is busy, but refuses nothing, as when its followers throttle their commands.
+fn check_lulls(seed: u64) -> Fallible {
+    let plan = SimPlan::new(seed, 3, 0);
+    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+    let load = TWICE_THE_CAPACITY;
+    limit(cluster, load.resource);
+    send_for(cluster, load, 5 * SECOND, &mut Results::default())?;
+    let mut results = Results::default();
+    let mut open = send_for(cluster, Load { percent: 95, ..load }, 4 * SECOND, &mut results)?;
+    open.extend(send_for(cluster, load, 4 * SECOND, &mut results)?);
+    await_answers(cluster, open, &mut results)?;
+    Ok(must(results.unknown + results.failed_reads == 0, || format!("a lull led to {results:?}"))?)
 }
 
 fn limit(cluster: &mut LabCluster<'_>, resource: Resource) {
@@ -198,7 +242,7 @@ fn send_for(
         }
         if elapsed.is_multiple_of(SECOND / 2) {
             let read = Ask::Query { query: Bytes::new(), consistency: Consistency::Linearizable };
-            cluster.send_within(cluster.leader, read, READ_TIMEOUT)?;
+            cluster.send_within((cluster.leader + load.reader) % 3, read, READ_TIMEOUT)?;
             open.insert(cluster.last_request, Kind::Read);
         }
         cluster.lab.advance(TICK)?;
@@ -239,12 +283,20 @@ mod tests {
         for resource in [Resource::Link, Resource::Disk, Resource::StateMachine] {
             for percent in [140, 200, 1_000] {
                 for (timeout, is_forwarded) in [(1, false), (1, true), (3, false), (3, true)] {
-                    let load = Load { resource, percent, timeout: timeout * SECOND, is_forwarded };
+                    let load = Load {
+                        resource,
+                        percent,
+                        timeout: timeout * SECOND,
+                        is_forwarded,
+                        reader: 0,
+                    };
                     failures.extend(check_load(1, load).err().map(|error| error.to_string()));
                 }
             }
         }
-        failures.extend(check_full_forwarding_link(1).err().map(|error| error.to_string()));
+        for check in [check_full_forwarding_link, check_slower_followers, check_lulls] {
+            failures.extend(check(1).err().map(|error| error.to_string()));
+        }
         assert!(failures.is_empty(), "{failures:#?}");
     }
 }
