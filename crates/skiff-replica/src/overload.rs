@@ -19,8 +19,8 @@
 //!    commands that free space, which may wait longer than the others.
 //! 3. Shedding spares callers with longer timeouts than the refused one. Otherwise one impatient caller
 //!    could fail a pipeline that works.
-//! 4. Shedding ends once the queues have been *calm*, that is nearly empty, for a short time without
-//!    a refusal. Bursts that merely exceed the short backlog therefore cannot keep it going.
+//! 4. Shedding ends once the queues have been *calm*, that is nearly empty, for a good part of the time
+//!    since the last refusal. Bursts that merely exceed the short backlog therefore cannot keep it going.
 //!
 //! While it sheds load, the leader also pauses for [`followers`] that have fallen behind.
 //!
@@ -75,8 +75,11 @@ pub(crate) struct Overload {
     /// Counts the committed entries until they are applied.
     applies: Meter,
     shedding: RecentTimeout,
-    /// Since when the queues have been calm without a refusal.
-    calm_since: Option<Instant>,
+    /// The time for which the queues have been calm since the last refusal, less half of the other time.
+    calm_time: u64,
+    /// When they were last observed, and whether they were calm then.
+    observed_at: Instant,
+    was_calm: bool,
     followers: Followers,
     urgent: RecentTimeout,
     throttling: RecentTimeout,
@@ -160,9 +163,9 @@ impl Overload {
             Reading { done: applied, waiting: raft.committed().0.saturating_sub(applied) };
         self.applies.observe(unapplied, now, is_shedding, || 0);
         if is_shedding {
-            let is_calm = self.commits.drains_within(uncommitted.waiting, CALM_WAIT)
-                && self.applies.drains_within(unapplied.waiting, CALM_WAIT);
-            self.observe_shedding(is_calm, member, cx);
+            let commit_wait = self.commits.time_for(uncommitted.waiting);
+            let apply_wait = self.applies.time_for(unapplied.waiting);
+            self.observe_shedding(commit_wait.max(apply_wait), member, cx);
         }
     }
 
@@ -177,11 +180,12 @@ impl Overload {
         self.followers.reported(from, applied, raft.round_trip(), now);
     }
 
+    /// `backlog` is the wait in the longer queue.
     #[cold]
-    fn observe_shedding(&mut self, is_calm: bool, member: &Member, cx: &mut Context) {
+    fn observe_shedding(&mut self, backlog: u64, member: &Member, cx: &mut Context) {
         let now = cx.local.now;
         let applied = member.applied();
-        if self.followers.observe(applied, is_calm, now) {
+        if self.followers.observe(applied, backlog, now) {
             let me = cx.local.id();
             for voter in member.raft.membership().voters.iter().filter(|id| **id != me) {
                 cx.peers.send_to(
@@ -191,17 +195,23 @@ impl Overload {
                 );
             }
         }
+        let elapsed = now.since(self.observed_at);
+        self.observed_at = now;
+        self.calm_time = if self.was_calm {
+            self.calm_time.saturating_add(elapsed)
+        } else {
+            self.calm_time.saturating_sub(elapsed / 2)
+        };
         // A pause empties the queues, although the load goes on.
-        if !is_calm || self.followers.is_pausing() {
-            self.calm_since = None;
-        } else if now.since(*self.calm_since.get_or_insert(now)) >= SHORT_WAIT {
+        self.was_calm = backlog <= CALM_WAIT && !self.followers.is_pausing(now);
+        if self.calm_time >= SHORT_WAIT {
             self.shedding = RecentTimeout::default();
         }
     }
 
-    /// Whether a leader has found a slow queue. Without one, it admits every command.
-    pub(crate) const fn has_slow_queue(&self) -> bool {
-        self.commits.is_slow() || self.applies.is_slow()
+    /// Whether a leader has found a slow queue or follower. Without one, it admits every command.
+    pub(crate) fn may_refuse(&self, now: Instant) -> bool {
+        self.commits.is_slow() || self.applies.is_slow() || self.followers.is_pausing(now)
     }
 
     /// Whether a leader admits any command with this time left, behind `ahead`.
@@ -213,7 +223,7 @@ impl Overload {
     /// Whether a command with this time left must wait for a follower to catch up.
     #[inline]
     fn pauses(&self, left: u64, now: Instant) -> bool {
-        self.followers.is_pausing() && self.shedding.covers(left, now)
+        self.followers.is_pausing(now) && self.shedding.covers(left, now)
     }
 
     /// Whether a leader admits an entry with this command, or without one. A refusal starts or
@@ -252,7 +262,8 @@ impl Overload {
             local.emit(Event::Remark(OVERLOADED.to_owned()));
         }
         if self.shedding.record_refusal(missed, SHEDDING_TIME, now) {
-            self.calm_since = None;
+            self.calm_time = 0;
+            self.was_calm = false;
         }
         false
     }

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use skiff_core::{Index, Instant, NodeId};
 
+use super::{CALM_WAIT, SHORT_WAIT};
 use crate::local::{MILLISECOND, SECOND};
 
 const POLL_INTERVAL: u64 = 125 * MILLISECOND;
@@ -44,7 +45,7 @@ pub(super) struct Followers {
     notes: VecDeque<Note>,
     /// When each voter whose last report showed a lag sent that report.
     lagging: BTreeMap<NodeId, Instant>,
-    is_pausing: bool,
+    paused_at: Option<Instant>,
     /// The part of the budget that is used.
     spent: u64,
     observed_at: Instant,
@@ -57,24 +58,20 @@ struct Note {
 }
 
 impl Followers {
-    pub(super) const fn is_pausing(&self) -> bool {
-        self.is_pausing
+    pub(super) fn is_pausing(&self, now: Instant) -> bool {
+        // A leader that has slept has observed nothing.
+        self.paused_at.is_some() && now.since(self.observed_at) < REPORT_LIFETIME
     }
 
-    /// Called after every step while the leader sheds load. Returns whether it must poll the voters.
-    pub(super) fn observe(&mut self, applied: Index, is_calm: bool, now: Instant) -> bool {
-        let elapsed = now.since(self.observed_at);
-        self.observed_at = now;
-        // A pause costs nothing while the leader still has a backlog.
-        if !self.is_pausing {
-            self.spent = self.spent.saturating_sub(elapsed / REFILL_DIVISOR);
-        } else if is_calm {
-            self.spent = PAUSE_BUDGET.min(self.spent.saturating_add(elapsed));
-        }
+    /// Called after every step while the leader sheds load, with the wait in its queues. Returns whether
+    /// it must poll the voters.
+    pub(super) fn observe(&mut self, applied: Index, backlog: u64, now: Instant) -> bool {
+        self.charge(backlog, now);
         self.lagging.retain(|_, at| now.since(*at) < REPORT_LIFETIME);
         // Many short pauses would keep the queues too short to use the capacity.
-        let reserve = if self.is_pausing { 0 } else { LAG_MAX };
-        self.is_pausing = !self.lagging.is_empty() && self.spent + reserve < PAUSE_BUDGET;
+        let reserve = if self.paused_at.is_some() { 0 } else { LAG_MAX };
+        let pauses = !self.lagging.is_empty() && self.spent + reserve < PAUSE_BUDGET;
+        self.paused_at = pauses.then(|| self.paused_at.unwrap_or(now));
 
         let is_due = self.notes.back().is_none_or(|note| now.since(note.at) >= POLL_INTERVAL);
         if is_due {
@@ -82,6 +79,21 @@ impl Followers {
             self.notes.push_back(Note { applied, at: now });
         }
         is_due
+    }
+
+    fn charge(&mut self, backlog: u64, now: Instant) {
+        let elapsed = now.since(self.observed_at);
+        self.observed_at = now;
+        let Some(paused_at) = self.paused_at else {
+            self.spent = self.spent.saturating_sub(elapsed / REFILL_DIVISOR);
+            return;
+        };
+        // A pause costs nothing while the backlog drains. A short one that remains after that comes from
+        // exempt commands, and would not have kept the others out.
+        let has_drained = backlog <= SHORT_WAIT && now.since(paused_at) > SHORT_WAIT;
+        if backlog <= CALM_WAIT || has_drained {
+            self.spent = PAUSE_BUDGET.min(self.spent.saturating_add(elapsed));
+        }
     }
 
     pub(super) fn reported(

@@ -125,9 +125,9 @@ impl Meter {
         self.speed.is_some() || self.long_step_ended_at.is_some()
     }
 
-    /// Whether this work takes at most `nanos`, as far as the speed is known.
-    pub(super) fn drains_within(&self, work: u64, nanos: u64) -> bool {
-        self.speed.is_none_or(|speed| speed.time_for(work) <= nanos)
+    /// The nanoseconds that this work takes, or zero if the speed is unknown.
+    pub(super) fn time_for(&self, work: u64) -> u64 {
+        self.speed.map_or(0, |speed| speed.time_for(work))
     }
 
     /// The length of the current step or of the last, if that follows a long step. Otherwise zero.

@@ -102,7 +102,7 @@ impl Replica {
         let is_late = |one: &LocalCommand| {
             !self.overload.has_time(member, ahead, one.deadline.since(local.now), local.now)
         };
-        if (self.overload.has_slow_queue() && commands.iter().any(is_late))
+        if (self.overload.may_refuse(local.now) && commands.iter().any(is_late))
             || local.settings.is_urgent.is_some_and(has_urgent)
         {
             return None;

@@ -140,7 +140,14 @@ fn check_lulls(seed: u64) -> Fallible {
     let mut open = send_for(cluster, Load { percent: 95, ..load }, 4 * SECOND, &mut results)?;
     open.extend(send_for(cluster, load, 4 * SECOND, &mut results)?);
     await_answers(cluster, open, &mut results)?;
-    Ok(must(results.unknown + results.failed_reads == 0, || format!("a lull led to {results:?}"))?)
+    must(results.unknown + results.failed_reads == 0, || format!("a lull led to {results:?}"))?;
+
+    // A light load ends the shedding, although it never leaves the queue empty for long.
+    send_for(cluster, Load { percent: 30, ..load }, 3 * SECOND, &mut Results::default())?;
+    let mut results = Results::default();
+    let open = send_for(cluster, Load { percent: 1_000, ..load }, SECOND / 15, &mut results)?;
+    await_answers(cluster, open, &mut results)?;
+    Ok(must(results.refused == 0, || format!("a burst after a light load had {results:?}"))?)
 }
 
 fn limit(cluster: &mut LabCluster<'_>, resource: Resource) {
