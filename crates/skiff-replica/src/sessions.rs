@@ -22,7 +22,7 @@ mod proposal;
 mod rejections;
 mod secret;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use skiff_core::{Entry, Index, LogTime, Position, Secret, Term};
@@ -71,7 +71,9 @@ const SINGLE_LIFETIME_MAX: u64 = 366 * IDLE_TIMEOUT_MAX;
 /// The table of client sessions and feed holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
-    sessions: BTreeMap<SessionId, Session>,
+    /// Keys are random, so a tree would miss the CPU's cache at most levels. The order of this map differs
+    /// between nodes: iterate only through [`in_order`](Self::in_order).
+    sessions: HashMap<SessionId, Session>,
     /// The sessions in order of expiry.
     by_expiry: BTreeSet<(LogTime, SessionId)>,
     /// The total size of the cached responses.
@@ -372,6 +374,13 @@ impl Sessions {
         if !id.is_drawn() {
             self.end(id);
         }
+    }
+
+    /// The sessions in order of ID.
+    fn in_order(&self) -> Vec<(SessionId, &Session)> {
+        let mut all: Vec<_> = self.sessions.iter().map(|(id, session)| (*id, session)).collect();
+        all.sort_unstable_by_key(|(id, _)| *id);
+        all
     }
 
     fn end(&mut self, id: SessionId) {

@@ -47,7 +47,7 @@ impl Sessions {
         out.put_u64_le(self.limits.sessions);
         out.put_u64_le(self.limits.bytes);
         out.put_u64_le(self.sessions.len() as u64);
-        for (id, session) in &self.sessions {
+        for (id, session) in self.in_order() {
             for number in [id.0, session.timeout, session.last_used.0, session.number] {
                 out.put_u64_le(number);
             }
@@ -128,7 +128,7 @@ impl Sessions {
     /// shown, so the secret is left out.
     pub(crate) fn digest(&self, seed: u64) -> u64 {
         let mut all = Xxh3::with_seed(seed);
-        for (id, session) in &self.sessions {
+        for (id, session) in self.in_order() {
             for number in [id.0, session.timeout, session.last_used.0, session.number] {
                 all.update(&number.to_le_bytes());
             }
@@ -142,9 +142,10 @@ impl Sessions {
         let limits = Limits { sessions: number()?, bytes: number()? };
         let count = number()?;
         let mut all = Self { limits, ..Self::default() };
+        let mut previous = None;
         for _ in 0..count {
             let (id, session) = take_session(from)?;
-            if all.sessions.last_key_value().is_some_and(|(last, _)| *last >= id) {
+            if previous.replace(id) >= Some(id) {
                 return None;
             }
             all.by_expiry.insert((session.expires_at(), id));
