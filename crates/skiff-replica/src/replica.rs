@@ -320,33 +320,28 @@ impl Replica {
     /// When the next [`Input::Timeout`] is due.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let (phase, machine) = match &self.phase {
-            Phase::New => (self.bootstrap.deadline(&self.cx), None),
-            Phase::Repairing(repair) => (repair.deadline(), None),
-            Phase::Member(member) => {
-                let stall = member.stall_deadline(&self.cx.local);
-                let stall = stall.into_iter().chain(self.transfers.deadline());
-                let stall = stall.chain(self.cx.drain.deadline());
-                (
-                    // The core's election and heartbeat timers are ignored during sleep.
-                    self.sleep.wakes_at(&self.cx).or_else(|| member.raft.deadline()),
-                    stall.chain(member.checkpoint_deadline()).chain(self.removal).min(),
-                )
-            }
+        let phase = match &self.phase {
+            Phase::New => self.bootstrap.deadline(&self.cx),
+            Phase::Repairing(repair) => repair.deadline(),
+            Phase::Member(member) => earliest([
+                // The core's election and heartbeat timers are ignored during sleep.
+                self.sleep.wakes_at(&self.cx).or_else(|| member.raft.deadline()),
+                member.stall_deadline(&self.cx.local),
+                member.checkpoint_deadline(),
+                self.transfers.deadline(),
+                self.cx.drain.deadline(),
+                self.removal,
+            ]),
             // A diverged node stops at its next hello, even without connections.
-            Phase::Exiting(Exit::Diverged(_), _) => (Some(self.cx.peers.next_hello_at()), None),
-            Phase::Joining(_) | Phase::Exiting(..) => (None, None),
+            Phase::Exiting(Exit::Diverged(_), _) => Some(self.cx.peers.next_hello_at()),
+            Phase::Joining(_) | Phase::Exiting(..) => None,
             Phase::Stopped => return None,
         };
         let peers = self.cx.peers.deadline(self.is_asleep());
         let requests = self.cx.requests.deadline();
         let snapshots = self.snapshots.deadline();
         let shutdown = self.shutdown.map(Shutdown::deadline);
-        // A branch-free fold, since drivers call this after every step.
-        let never = Instant(u64::MAX);
-        let all = [phase, machine, peers, requests, snapshots, shutdown, self.timer.deadline()];
-        Some(all.iter().fold(never, |next, at| next.min(at.unwrap_or(never))))
-            .filter(|at| *at != never)
+        earliest([phase, peers, requests, snapshots, shutdown, self.timer.deadline()])
     }
 
     /// Whether any work waits for [`Input::Applied`]. If not, a driver need not wake up for that
@@ -457,4 +452,12 @@ impl Replica {
         let stage = self.cx.requests.stage(token);
         !matches!(stage, None | Some(Appended { .. } | Committed(_) | Reading(_) | Responding))
     }
+}
+
+/// A branch-free fold, since drivers ask for the deadline after every step.
+#[inline]
+fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
+    let never = Instant(u64::MAX);
+    let earliest = deadlines.iter().fold(never, |next, at| next.min(at.unwrap_or(never)));
+    Some(earliest).filter(|at| *at != never)
 }
