@@ -51,7 +51,8 @@ impl fmt::Display for NextSteps<'_> {
         };
         let etcd = if self.is_etcd { " --etcd CLIENT_ADDRESS" } else { "" };
         if self.is_restored && !self.is_etcd {
-            f.write_str("(if the directory belongs to your own program, start that instead of `skiff serve`)\n")?;
+            f.write_str("(if the directory belongs to your own program, start that instead of `skiff serve`;\n \
+                 nodes that have a list of peers join without `member add`)\n")?;
         }
         match self.config.map(quoted) {
             Some(file) => writeln!(f, "start it:     its service, or skiff serve --config {file}")?,
