@@ -301,7 +301,8 @@ impl<D: Disk> LogFiles<'_, D> {
     fn newest_batch(&self, number: u64, found: &LogFile) -> io::Result<Option<BatchHeader>> {
         let mut headers = Vec::new();
         let start = files::first_batch(self.segments, number);
-        walk::headers(self.disk, found, self.log, start, |place, header, _| {
+        let mut buffer = ReadBuffer::new(self.disk.clone());
+        walk::headers(&mut buffer, found, self.log, start, |place, header, _| {
             headers.extend(header.map(|header| (header.number, place)));
         })?;
         headers.sort_unstable();

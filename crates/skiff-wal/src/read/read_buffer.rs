@@ -24,8 +24,10 @@ pub(crate) struct ReadBuffer<D: Disk> {
     read_ahead: usize,
     /// The segment that was read last.
     open: Option<OpenSegment<D::File>>,
-    /// The most recently read bytes, beginning at offset `start`.
+    /// The allocation that all reads share. It only grows.
     bytes: Vec<u8>,
+    /// The number of bytes of the last read, which began at offset `start`.
+    filled: usize,
     start: u64,
     /// Whether to skip unreadable sectors instead of failing.
     skips_errors: bool,
@@ -50,6 +52,7 @@ impl<D: Disk> ReadBuffer<D> {
             read_ahead,
             open: None,
             bytes: Vec::new(),
+            filled: 0,
             start: 0,
             skips_errors: false,
             failure: None,
@@ -62,8 +65,8 @@ impl<D: Disk> ReadBuffer<D> {
     }
 
     /// Discards the buffer, because the files may have changed.
-    pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
+    pub(crate) const fn clear(&mut self) {
+        self.filled = 0;
     }
 
     /// Returns `len` bytes at `place`, or fewer if the segment ends first. Never reads past the
@@ -73,7 +76,7 @@ impl<D: Disk> ReadBuffer<D> {
         let left = usize::try_from(size.saturating_sub(at)).unwrap_or(usize::MAX);
         let len = len.min(left);
         let is_open = self.open.as_ref().is_some_and(|open| open.number == place.segment);
-        let end = self.start + self.bytes.len() as u64;
+        let end = self.start + self.filled as u64;
         if !is_open || at < self.start || at + len as u64 > end {
             let ahead = len.max(self.read_ahead).min(left);
             let loaded = self.load(place, ahead);
@@ -84,13 +87,13 @@ impl<D: Disk> ReadBuffer<D> {
                 loaded?;
             }
         }
-        let from = usize::try_from(at - self.start).unwrap_or(usize::MAX).min(self.bytes.len());
-        Ok(&self.bytes[from..(from + len).min(self.bytes.len())])
+        let from = usize::try_from(at - self.start).unwrap_or(usize::MAX).min(self.filled);
+        Ok(&self.bytes[from..(from + len).min(self.filled)])
     }
 
     /// Replaces the buffer with up to `len` bytes at `place`.
     fn load(&mut self, place: Place, len: usize) -> io::Result<()> {
-        self.bytes.clear();
+        self.clear();
         self.start = place.offset;
         let file = match self.open.take() {
             Some(OpenSegment { number, file }) if number == place.segment => file,
@@ -102,17 +105,20 @@ impl<D: Disk> ReadBuffer<D> {
                 opened => opened?,
             },
         };
-        // Unlike `resize`, this is fast in unoptimised builds too.
-        self.bytes = vec![0; len];
-        let read = match disk::read_at(&file, &mut self.bytes, place.offset) {
+        if self.bytes.len() < len {
+            // Unlike `resize`, this is fast in unoptimised builds too.
+            self.bytes = vec![0; len];
+        }
+        let into = &mut self.bytes[..len];
+        let read = match disk::read_at(&file, into, place.offset) {
             Err(error) if self.skips_errors => {
                 self.failure.get_or_insert(error);
-                Ok(read_sectors(&file, &mut self.bytes, place.offset))
+                Ok(read_sectors(&file, into, place.offset))
             }
             read => read,
         };
         self.open = Some(OpenSegment { number: place.segment, file });
-        self.bytes.truncate(*read.as_ref().unwrap_or(&0));
+        self.filled = *read.as_ref().unwrap_or(&0);
         read.map(drop)
     }
 }

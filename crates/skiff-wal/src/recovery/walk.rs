@@ -298,11 +298,12 @@ pub(crate) fn scan_past_end<D: Disk>(
         Reason::NoSegment | Reason::Header(_) | Reason::Unlinked => true,
         Reason::NoBatch(_) | Reason::Corrupt { .. } => false,
     };
+    let mut buffer = ReadBuffer::new(disk.clone());
     for (number, found) in segments.range(place.segment..) {
         let is_same = *number == place.segment;
         let from = if is_same { place.offset } else { found.alignment.first_batch() };
         let from = Place { segment: *number, offset: from };
-        let failure = headers(disk, found, log, from, |at, header, is_zero| {
+        let failure = headers(&mut buffer, found, log, from, |at, header, is_zero| {
             if is_same && !is_zero {
                 past_end.data_end = Some(whole_pages(at.offset + SECTOR).min(found.size));
             }
@@ -322,7 +323,7 @@ pub(crate) fn scan_past_end<D: Disk>(
 /// Calls `visit` for each page of a segment (each sector in format 1), with the batch header that
 /// begins there and whether the page is all zeros. Returns the first read error that was skipped.
 pub(crate) fn headers<D: Disk>(
-    disk: &D,
+    buffer: &mut ReadBuffer<D>,
     found: &LogFile,
     log: LogId,
     from: Place,
@@ -330,7 +331,6 @@ pub(crate) fn headers<D: Disk>(
 ) -> io::Result<Option<io::Error>> {
     let step = found.alignment.round_up(1);
     let zeros = &ZERO_PAGE[..usize::try_from(step).unwrap_or_default()];
-    let mut buffer = ReadBuffer::new(disk.clone());
     // Also scan past the declared size: data there is unexpected, and therefore significant.
     let size = found.size;
     let mut place = from;
