@@ -21,7 +21,7 @@ pub(super) use self::dropped::Decoded;
 pub(crate) use self::form::is_extended;
 pub(super) use self::hasher::{Sample, sample};
 use self::{
-    depth::{Limits, Place, on_large_stack},
+    depth::{Limits, Place, with_enough_stack},
     form::Form,
     shape::{Scope, Shape},
     writer::shape,
@@ -63,6 +63,7 @@ pub(super) enum Problem {
 /// Boxed to keep the stack frames of recursive serialization small.
 type Result<T> = std::result::Result<T, Box<Problem>>;
 
+#[cold]
 fn other(reason: impl Display) -> Box<Problem> {
     Box::new(Problem::Other(reason.to_string()))
 }
@@ -118,9 +119,7 @@ pub(super) fn decode<T: DeserializeOwned + Send>(bytes: &[u8]) -> Result<T> {
 
 /// Checks that untrusted bytes are exactly one value within the depth limit.
 pub(super) fn check<T: DeserializeOwned>(bytes: &[u8]) -> Result<()> {
-    with_enough_stack(Limits::MESSAGE, &mut |limits| {
-        reader::read::<T>(bytes, limits, true).map(drop)
-    })
+    with_enough_stack(Limits::MESSAGE, |limits| reader::read::<T>(bytes, limits, true).map(drop))
 }
 
 /// Like [`check`], but also names a field that decoding would drop.
@@ -146,22 +145,12 @@ pub(super) fn decode_state_fields<T: Serialize + DeserializeOwned + Send>(
 
 /// Encodes the state of a state machine. [`decode_state`] accepts the result.
 pub(super) fn encode_state<T: Serialize + DeserializeOwned + Sync>(state: &T) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    with_enough_stack(Limits::STATE, &mut |limits| {
-        bytes = encode_within(state, limits, Reading::Strict)?;
-        Ok(())
-    })?;
-    Ok(bytes)
+    with_enough_stack(Limits::STATE, |limits| encode_within(state, limits, Reading::Strict))
 }
 
 /// Hashes the state of a state machine.
 pub(super) fn digest_state<T: Serialize + Sync>(state: &T) -> Result<StateDigest> {
-    let mut digest = None;
-    with_enough_stack(Limits::STATE, &mut |limits| {
-        digest = Some(hasher::digest(state, limits)?);
-        Ok(())
-    })?;
-    Ok(digest.expect("set by the successful attempt"))
+    with_enough_stack(Limits::STATE, |limits| hasher::digest(state, limits))
 }
 
 /// Hashes a command, whatever the order of its maps and sets.
@@ -184,28 +173,7 @@ fn decode_within<T: DeserializeOwned + Send>(
     limits: Limits,
     exact: bool,
 ) -> Result<T> {
-    let mut value = None;
-    with_enough_stack(limits, &mut |limits| {
-        value = Some(reader::read(bytes, limits, exact)?.0);
-        Ok(())
-    })?;
-    Ok(value.expect("set by the successful attempt"))
-}
-
-/// Runs `work` on this thread, and again on a large stack if the value turns out to be deep.
-fn with_enough_stack(
-    limits: Limits,
-    work: &mut (dyn FnMut(Limits) -> Result<()> + Send),
-) -> Result<()> {
-    if limits.place != Place::Caller {
-        return work(limits);
-    }
-    match work(Limits::INLINE) {
-        Err(problem) if problem.is_limit() => {
-            on_large_stack(&mut || work(limits.with_large_stack()))
-        }
-        result => result,
-    }
+    with_enough_stack(limits, |limits| Ok(reader::read(bytes, limits, exact)?.0))
 }
 
 fn encode_within<T: Serialize + DeserializeOwned>(
@@ -243,21 +211,21 @@ fn encode_as<T: Serialize + DeserializeOwned>(
     reading: Reading,
 ) -> Result<Option<Vec<u8>>> {
     let Some(written) = writer::write(value, form, limits)? else { return Ok(None) };
-    let mut decoded = None;
-    with_enough_stack(limits, &mut |limits| {
+    let decoded = with_enough_stack(limits, |limits| {
         let (copy, observed) =
             reader::read::<T>(&written.bytes, limits, true).map_err(unreadable)?;
         // Otherwise the type asked for each part by its type and received what it had written.
         if observed.guessed_types || written.is_ambiguous {
-            decoded = Some(shape(&copy, Scope::default(), limits)?.hash);
-        } else if observed.skipped_values
+            return Ok(Some(shape(&copy, Scope::default(), limits)?.hash));
+        }
+        if observed.skipped_values
             && reading == Reading::Strict
             && let Some(name) = dropped::find(&copy, &written.bytes, limits)?
         {
             // Once these bytes were stored, every node would stop on them.
             return Err(Problem::Dropped(name).into());
         }
-        Ok(())
+        Ok(None)
     })?;
     if let Some(copy) = decoded
         && copy != shape(value, Scope::default(), limits)?.hash
@@ -310,12 +278,9 @@ fn decoded_shape<T: Serialize + DeserializeOwned>(
     scope: Scope<'_>,
     limits: Limits,
 ) -> Result<Shape> {
-    let mut decoded = Shape::default();
-    with_enough_stack(limits, &mut |limits| {
-        decoded = shape(&reader::read::<T>(bytes, limits, true)?.0, scope, limits)?;
-        Ok(())
-    })?;
-    Ok(decoded)
+    with_enough_stack(limits, |limits| {
+        shape(&reader::read::<T>(bytes, limits, true)?.0, scope, limits)
+    })
 }
 
 fn unreadable(problem: Box<Problem>) -> Box<Problem> {

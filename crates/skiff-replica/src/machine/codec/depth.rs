@@ -48,7 +48,7 @@ impl Limits {
         Self { place: Place::Caller, levels, containers: levels, stack }
     }
 
-    pub(super) const fn with_large_stack(self) -> Self {
+    const fn with_large_stack(self) -> Self {
         Self { place: Place::LargeStack, stack: LARGE_STACK / 2, ..self }
     }
 
@@ -105,12 +105,32 @@ pub(super) fn stack_position() -> usize {
     (&raw const local).addr()
 }
 
+/// Runs `work` on this thread, and again on a large stack if the value turns out to be deep.
+#[inline]
+pub(super) fn with_enough_stack<R: Send>(
+    limits: Limits,
+    mut work: impl FnMut(Limits) -> Result<R> + Send,
+) -> Result<R> {
+    let may_repeat = limits.place == Place::Caller;
+    match work(if may_repeat { Limits::INLINE } else { limits }) {
+        Err(problem) if may_repeat && problem.is_limit() => {
+            // The result goes through a variable, so that all types share the code for the thread.
+            let mut result = Err(problem);
+            on_large_stack(&mut || result = work(limits.with_large_stack()))?;
+            result
+        }
+        result => result,
+    }
+}
+
 /// Runs `work` on a temporary thread and waits for it, so nothing runs concurrently. The `stacker`
 /// crate would avoid the thread, but needs a C toolchain for every target.
-pub(super) fn on_large_stack(work: &mut (dyn FnMut() -> Result<()> + Send)) -> Result<()> {
+#[cold]
+fn on_large_stack(work: &mut (dyn FnMut() + Send)) -> Result<()> {
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("skiff-codec".to_owned()).stack_size(LARGE_STACK);
         let thread = builder.spawn_scoped(scope, work).map_err(Problem::NoThread)?;
-        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+        Ok(())
     })
 }

@@ -50,20 +50,18 @@ pub(in crate::machine) struct Decoded<T> {
     pub(in crate::machine) dropped: Option<String>,
 }
 
+#[inline]
 pub(super) fn decode<T: Serialize + DeserializeOwned + Send>(
     bytes: &[u8],
     limits: Limits,
     exact: bool,
 ) -> Result<Decoded<T>> {
-    let mut decoded = None;
-    with_enough_stack(limits, &mut |limits| {
+    with_enough_stack(limits, |limits| {
         let (value, observed) = reader::read(bytes, limits, exact)?;
         let may_drop = observed.skipped_values || observed.guessed_types;
         let dropped = if may_drop { find(&value, bytes, limits)? } else { None };
-        decoded = Some(Decoded { value, dropped });
-        Ok(())
-    })?;
-    Ok(decoded.expect("set by the successful attempt"))
+        Ok(Decoded { value, dropped })
+    })
 }
 
 /// Names a field that was dropped when `bytes` were decoded to `value`.

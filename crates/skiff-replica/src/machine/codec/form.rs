@@ -87,8 +87,14 @@ impl Form {
     /// Splits encoded bytes into their form, the `Some` counts and the MessagePack value.
     #[inline]
     pub(super) fn split(bytes: &[u8]) -> Result<(Self, &[u8], &[u8])> {
-        let [EXTENDED, flags, rest @ ..] = bytes else { return Ok((Self::PLAIN, &[], bytes)) };
-        let form = Self(*flags);
+        match bytes {
+            [EXTENDED, flags, rest @ ..] => Self::split_extended(*flags, rest),
+            _ => Ok((Self::PLAIN, &[], bytes)),
+        }
+    }
+
+    fn split_extended(flags: u8, rest: &[u8]) -> Result<(Self, &[u8], &[u8])> {
+        let form = Self(flags);
         if form == Self::PLAIN || !Self::ALL.contains(&form) {
             return Err(other(format_args!(
                 "unknown encoding flags {flags:#04x}; if a newer release wrote them, upgrade this node"

@@ -27,6 +27,7 @@ pub(super) struct Observed {
 }
 
 /// Decodes one value. With `exact`, no bytes may follow it.
+#[inline]
 pub(super) fn read<T: DeserializeOwned>(
     bytes: &[u8],
     limits: Limits,
@@ -40,6 +41,11 @@ pub(super) fn read<T: DeserializeOwned>(
 }
 
 type Source<'a> = rmp_serde::Deserializer<rmp_serde::decode::ReadRefReader<'a, [u8]>>;
+
+/// rmp-serde does not expose its position in a slice, so this tries to read a further value.
+fn is_at_end(source: &mut Source<'_>) -> bool {
+    matches!(bool::deserialize(source), Err(RmpError::InvalidMarkerRead(_)))
+}
 
 struct Context<'a> {
     form: Form,
@@ -86,8 +92,7 @@ impl<'a> Context<'a> {
         if self.form.has_some_counts() && self.nils.get() != self.some_counts.len() {
             return Err(other(COUNT_MISMATCH));
         }
-        // rmp-serde does not expose its position in a slice.
-        if exact && !matches!(bool::deserialize(source), Err(RmpError::InvalidMarkerRead(_))) {
+        if exact && !is_at_end(source) {
             return Err(other("bytes are left over at the end"));
         }
         Ok(Observed {
@@ -107,6 +112,7 @@ impl<'a> Context<'a> {
         Guard { inner, context: self }
     }
 
+    #[inline]
     fn enter<E: Error>(&self, nesting: Nesting) -> Result<Entered<'_>, E> {
         let outer = self.depth.get();
         let inner = outer.inside(nesting);

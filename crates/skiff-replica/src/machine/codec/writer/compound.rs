@@ -88,9 +88,14 @@ impl<'a> Compound<'_, 'a> {
     /// Follows a key. Returns whether its value is to be serialized.
     fn begin_value(&mut self, value_type: Name) -> bool {
         self.writer.value_type = value_type;
-        if !self.writer.tracks_fields || self.kind != Kind::Struct {
-            return true;
+        if self.writer.tracks_fields && self.kind == Kind::Struct {
+            return self.begin_tracked_value(value_type);
         }
+        true
+    }
+
+    #[cold]
+    fn begin_tracked_value(&mut self, value_type: Name) -> bool {
         let field = mix(mix(self.name, self.writer.last_text.to_le_bytes()), value_type);
         match &mut self.writer.output {
             Output::Shape { ignored, .. } if ignored.contains(&field) => return false,
@@ -108,6 +113,12 @@ impl<'a> Compound<'_, 'a> {
         true
     }
 
+    /// Writes the name of a field. Returns whether its value is to be serialized.
+    fn begin_field(&mut self, name: Name, value_type: Name) -> bool {
+        self.key().put_name(name);
+        self.begin_value(value_type)
+    }
+
     fn begin_map_value(&mut self, value_type: Name) -> bool {
         self.resume();
         self.writer.note("value");
@@ -115,9 +126,14 @@ impl<'a> Compound<'_, 'a> {
     }
 
     fn close_field(&mut self) {
-        if let Output::Shape { shape, .. } = &mut self.writer.output
-            && let Some(field) = self.open_field.take()
-        {
+        if let Some(field) = self.open_field.take() {
+            self.attribute(&field);
+        }
+    }
+
+    #[cold]
+    fn attribute(&mut self, field: &OpenField) {
+        if let Output::Shape { shape, .. } = &mut self.writer.output {
             shape.attribute(field.id, self.depth.levels, field.hash_before);
         }
     }
@@ -170,8 +186,7 @@ macro_rules! structs {
             type Error = Box<Problem>;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<()> {
-                self.key().put_name(name);
-                if !self.begin_value(type_name::<T>()) {
+                if !self.begin_field(name, type_name::<T>()) {
                     return Ok(());
                 }
                 value.serialize(&mut *self.writer)
