@@ -105,6 +105,7 @@ impl Followers {
     ) {
         let reached = self.notes.partition_point(|note| note.applied <= applied);
         let lag = self.notes.get(reached).map_or(0, |note| now.since(note.at));
+        // A voter that is behind even the oldest note is catching up, and no pause would suffice.
         if reached > 0 && lag > LAG_MAX.saturating_add(round_trip) {
             self.lagging.insert(voter, now);
         } else {
