@@ -189,7 +189,8 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// The leader appends the command once that time has come, so [`At::time`] is never earlier. It
     /// is applied on every node like any other, and must clear or move the timer. A command that
-    /// was already in flight may have moved the timer too, so check the deadline in `apply`.
+    /// was already in flight may have moved the timer too, so check the deadline in `apply`. Each
+    /// firing takes a commit, so one command should handle all deadlines that have passed.
     #[doc(alias("alarm", "wake", "schedule", "ttl"))]
     fn timer(&self) -> Option<(LogTime, Self::Command)> {
         None

@@ -61,11 +61,7 @@ impl Application for Queue {
             Command::Finish(id) => {
                 ("finished", db.query_row("DELETE FROM jobs WHERE id = ? RETURNING *", [id], job)?)
             }
-            Command::Expire => {
-                let sql = "UPDATE jobs SET deadline = NULL WHERE id =
-                    (SELECT min(id) FROM jobs WHERE deadline <= ?) RETURNING *";
-                ("expired", db.query_row(sql, [at.time.0], job)?)
-            }
+            Command::Expire => return expire(db, at.time),
         };
         db.emit(&format!("{effect} {}", job.1))?;
         Ok(job)
@@ -82,29 +78,52 @@ impl Application for Queue {
     }
 }
 
-/// Stores each effect with the cursors before and after it. Two leaders can overlap, but only one
-/// can continue from a cursor.
+/// Frees many jobs at once, because each firing of the timer takes a commit. Returns the last one.
+fn expire(db: &mut Transaction<'_>, now: LogTime) -> rusqlite::Result<(u64, String)> {
+    let sql = "SELECT id, text FROM jobs WHERE deadline <= ? ORDER BY deadline, id LIMIT 1000";
+    let due = db.prepare(sql)?.query_map([now.0], |row| row.try_into())?.collect::<Vec<_>>();
+    let mut last = None;
+    for job in due {
+        let (id, text): (u64, String) = job?;
+        // The items of a command have a size limit. The timer fires again for the remaining jobs.
+        if db.emit(&format!("expired {text}")).is_err() {
+            break;
+        }
+        db.execute("UPDATE jobs SET deadline = NULL WHERE id = ?", [id])?;
+        last = Some((id, text));
+    }
+    last.ok_or(rusqlite::Error::QueryReturnedNoRows)
+}
+
+/// Stores the effects of each command with the cursors before and after it. Two leaders can
+/// overlap, but only one can continue from a cursor.
 async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     // SQLite would create a file that all users can read. The temporary file is private.
     let directory = std::path::absolute(sink)?.with_file_name("");
     let _may_exist = tempfile::NamedTempFile::new_in(directory)?.persist_noclobber(sink);
-    let sink = Connection::open(sink)?;
+    let mut sink = Connection::open(sink)?;
     sink.execute_batch(
         "PRAGMA journal_mode = WAL;
-         CREATE TABLE IF NOT EXISTS effects (effect TEXT, before TEXT UNIQUE, after TEXT)",
+         CREATE TABLE IF NOT EXISTS effects (effect TEXT);
+         CREATE TABLE IF NOT EXISTS cursors (before TEXT UNIQUE, after TEXT)",
     )?;
-    let last = "SELECT after FROM effects ORDER BY rowid DESC";
+    let last = "SELECT after FROM cursors ORDER BY rowid DESC";
     let last: Option<String> = sink.query_row(last, [], |row| row.get(0)).optional()?;
     let mut cursor = last.map_or(Ok(Cursor::START), |text| text.parse())?;
     let mut feed = node.feed_from(cursor).await?;
     let mut hold_at = 0;
     while let Some(item) = feed.next().await? {
-        let effect = item.emitted::<String>()?.pop();
+        let effects = item.emitted::<String>()?;
         let next = feed.cursor();
         let is_hold_due = next.index().0 >= hold_at;
-        if effect.is_some() || is_hold_due {
-            let row = (effect, cursor.to_string(), next.to_string());
-            sink.execute("INSERT INTO effects VALUES (?, ?, ?)", row)?;
+        if !effects.is_empty() || is_hold_due {
+            let step = sink.transaction()?;
+            let cursors = (cursor.to_string(), next.to_string());
+            step.execute("INSERT INTO cursors VALUES (?, ?)", cursors)?;
+            for effect in effects {
+                step.execute("INSERT INTO effects VALUES (?)", [effect])?;
+            }
+            step.commit()?;
             cursor = next;
         }
         // All nodes keep their log from here on, so that any of them can take over.

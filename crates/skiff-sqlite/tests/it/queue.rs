@@ -34,9 +34,8 @@ fn start(cluster: &mut Cluster, node: usize) {
 fn effects(cluster: &mut Cluster, last: &str) -> Vec<String> {
     let sink = Connection::open(cluster.directory.path().join("effects.db")).unwrap();
     eventually(last, || {
-        let read = sink
-            .prepare("SELECT effect FROM effects WHERE effect NOT NULL ORDER BY rowid")
-            .and_then(|mut rows| {
+        let read =
+            sink.prepare("SELECT effect FROM effects ORDER BY rowid").and_then(|mut rows| {
                 rows.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()
             });
         let complete = read.ok().filter(|all| all.last().is_some_and(|effect| effect == last));
@@ -140,4 +139,22 @@ async fn the_outbox_has_each_effect_once_and_in_order() {
 #[ignore = "about a minute; the slice soak-storage runs it"]
 async fn sqlite_queue_soak() {
     run(5).await;
+}
+
+#[tokio::test]
+async fn jobs_that_are_due_together_expire_in_one_command() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("machine-queue.db");
+    let node = skiff::Node::builder().state_machine_with(|| Sqlite::<Queue>::open(file));
+    let node = node.data_dir(directory.path()).bootstrap().timers(false).start().await.unwrap();
+    node.replayed().await.unwrap();
+    for number in 0..20 {
+        node.command(Command::Push(number.to_string())).await.unwrap().unwrap();
+        node.command(Command::Take(Duration::ZERO)).await.unwrap().unwrap();
+    }
+
+    let (_, last) = node.command(Command::Expire).await.unwrap().unwrap();
+    assert_eq!(last, "19");
+    node.command(Command::Expire).await.unwrap().expect_err("no job is left to expire");
+    node.stop().await.unwrap();
 }
