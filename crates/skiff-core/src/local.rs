@@ -200,13 +200,13 @@ impl Local {
     /// Compacts the log up to the latest snapshot, except for a trailing window. Never passes
     /// `limit`, the applied index, or the checkpoint of a durable state machine.
     pub(crate) fn compact(&mut self, limit: Index) {
-        if self.is_compaction_paused {
-            return;
-        }
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
         let covered = self.covered();
         let due = covered.min(window);
         self.blocking_hold = self.hold.filter(|hold| *hold < due);
+        if self.is_compaction_paused {
+            return;
+        }
         let due = self.blocking_hold.unwrap_or(due);
         // No window or peer has any use for a log that ends at an unreadable entry. A hold has.
         let corrupt = self.corrupt_through.min(covered);

@@ -153,6 +153,8 @@ impl Replica {
                 // commands until a hello says so.
                 if was_unwritable && !cx.space().is_unwritable() {
                     self.broadcast_hello();
+                    // Without measurements, this is the only sign that the space has returned.
+                    self.snapshots.space_measured(self.cx.space());
                 }
                 // The leader could use up the rest of the space before the next periodic profile.
                 if self.cx.space().is_reserve_spent() {

@@ -125,6 +125,23 @@ fn a_stub_covers_a_corrupt_entry_if_the_state_does_not_fit_twice() {
 }
 
 #[test]
+fn a_failed_snapshot_is_retried_once_an_unmeasured_disk_takes_writes_again() {
+    let mut world = alone(Spec { snapshots_fail: true, ..Spec::default() });
+    world.spec("a").full = true;
+    let _refused_write = world.command("a", 1);
+    world.run(100 * MS);
+    world.report_data_fault("a", displaced());
+    // The delay between the attempts grows to minutes.
+    world.run(200 * SECOND);
+    assert!(is_unsaved(&mut world));
+
+    world.spec("a").full = false;
+    world.spec("a").snapshots_fail = false;
+    world.run(5 * SECOND);
+    assert!(!is_unsaved(&mut world));
+}
+
+#[test]
 fn a_corrupt_entry_that_is_not_applied_yet_is_covered_once_it_is() {
     let mut world = World::new();
     for name in ["a", "b"] {
