@@ -19,7 +19,7 @@ use crate::{
     client::ClientProgram,
     engine::{AnyNode, KEYS, KvMachine, TIMER_KEY, with_node},
     operator::{files_below, hold, on_server, persist, persist_within, readmit, release},
-    plan::{Action, Ending, Engine, Fault, Plan},
+    plan::{Action, Ending, Engine, Fault, Plan, Topology},
     server::ServerProgram,
     workload::{self, Caller, Freshness, feed, host::FIRST_SCRATCH},
     world::{ClientMachine, Group, Instance, Outbox, Server, World, lock},
@@ -280,16 +280,18 @@ async fn check_space(world: &'static World, server: &'static Server) {
     persist(&format!("free the space of {}", server.name), is_all_visible).await;
 }
 
-/// A node looks for its files about once a second, and only then saves its state. An earlier power
-/// cut rightly loses the data of a sole voter.
+/// A node looks for its files about once a second, and a small host for those of its sleeping groups
+/// every five seconds. Only then is the state saved. An earlier power cut rightly loses the data of a
+/// sole voter.
 async fn let_nodes_notice_lost_files(world: &World) {
-    const NOTICED_WITHIN: Duration = Duration::from_secs(3);
-
-    let is_loss =
-        |action: &Action| matches!(action, Action::Fault(_, fault) if fault.destroys_files());
-    let last_loss = world.plan.steps.iter().rfind(|step| is_loss(&step.action));
-    let Some(last_loss) = last_loss else { return };
-    let noticed_at = Duration::from_millis(last_loss.at_ms) + NOTICED_WITHIN;
+    let noticed_within = match world.plan.topology {
+        Topology::Nodes => Duration::from_secs(3),
+        Topology::Hosts => Duration::from_secs(7),
+    };
+    // A step can run later than planned.
+    let losses = world.servers.iter().filter_map(|server| lock(&server.state).files_changed_at);
+    let Some(last_loss) = losses.max() else { return };
+    let noticed_at = last_loss + noticed_within;
     if noticed_at > now() {
         sleep(noticed_at.saturating_sub(now())).await;
     }

@@ -158,6 +158,7 @@ async fn in_directory(
         if is_complete && program.is_serving(group) {
             let directory = program.directory(group);
             server.machine.operate(|| change(&directory));
+            lock(&server.state).files_changed_at = Some(now());
         }
     };
     server.program.run(work).await;

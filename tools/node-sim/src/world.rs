@@ -61,6 +61,8 @@ pub(crate) struct ServerState {
     pub(crate) has_had_shortage: bool,
     /// A file was corrupted, deleted or replaced here, which excuses a report of lost data.
     pub(crate) has_lost_files: bool,
+    /// When a fault last deleted or replaced files here.
+    pub(crate) files_changed_at: Option<Duration>,
     /// The file with its node ID was corrupted.
     pub(crate) may_lack_identity: bool,
     /// The host starts with `rejoin`, as the manual advises for a journal that does not open.
