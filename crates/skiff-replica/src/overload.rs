@@ -11,8 +11,8 @@
 //! A command passes two queues: its bytes wait for the links and disks of a quorum, and then its entry
 //! waits for the state machine. A [`Meter`] finds the speed of each, and so the wait of a new command.
 //!
-//! 1. A command is refused if that wait exceeds its time left. The queue must also have been behind
-//!    for a quarter of that time, because a few costly commands say little about the rest. So a burst
+//! 1. A command is refused if that wait exceeds its time left. The queue's oldest work must also have
+//!    waited a quarter of that time, because a few commands say little about the rest. So a burst
 //!    that fits its deadlines, or a stall, fails nothing.
 //! 2. Such a refusal starts *shedding*. As in CoDel, a queue that always stands adds only delay, so
 //!    the leader now keeps it short. Reads, probes and membership changes then get through, and so do
@@ -340,7 +340,7 @@ fn is_timely(meter: &Meter, work: u64, left: u64, shed: Option<Shed>, now: Insta
     let short_wait = SHORT_WAIT.min(left / 4).max(speed.nanos.min(left / 2));
     // A command waits for the step in progress, and then for its own.
     let outlasts_two_steps = speed.step.max(current_step) >= left / 2;
-    let is_behind = meter.behind_since.is_some_and(|at| now.since(at) >= left / 4);
+    let is_behind = meter.oldest_wait(now) >= left / 4;
     let longest = match shed {
         Some(Shed::FreesSpace) => (short_wait * 2).min(left / 4 * 3),
         Some(Shed::Ordinary) => short_wait,

@@ -18,6 +18,9 @@
 //! Far above the disk's capacity, even one window takes too long. So the meter also reports the length
 //! of a step that follows a long one, while that step is still in progress.
 //!
+//! A pipeline of slow disks can look saturated although it keeps up, because its latency outlasts a
+//! window. So the meter also reports how long its oldest work has really waited.
+//!
 //! The longest step in a window is scaled down to the second longest, so that a single stall does not
 //! look like slowness.
 //!
@@ -25,6 +28,8 @@
 //!
 //! Ten commands wait for a state machine that takes 100 ms for each. The window ends after three
 //! steps with seven of them left, so the speed is three commands in 300 ms.
+
+use std::collections::VecDeque;
 
 use skiff_core::Instant;
 
@@ -64,12 +69,20 @@ pub(super) struct Meter {
     done: u64,
     window: Window,
     pub(super) speed: Option<Speed>,
-    /// Since when every window has left some of its initial work undone.
-    pub(super) behind_since: Option<Instant>,
+    /// The past windows whose initial work is still undone, oldest first. There is at most one for each
+    /// unit of waiting work.
+    unfinished: VecDeque<Unfinished>,
     /// When the last step ended, if it was long and has left work.
     long_step_ended_at: Option<Instant>,
     /// The length of the last step, if the one before it was long too.
     repeated_step: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Unfinished {
+    began_at: Instant,
+    /// The value of [`Reading::done`] at which the window's initial work is complete.
+    done_at: u64,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +143,11 @@ impl Meter {
         self.speed.map_or(0, |speed| speed.time_for(work))
     }
 
+    /// A lower bound on the time for which the oldest work has waited.
+    pub(super) fn oldest_wait(&self, now: Instant) -> u64 {
+        self.unfinished.front().map_or(0, |window| now.since(window.began_at))
+    }
+
     /// The length of the current step or of the last, if that follows a long step. Otherwise zero.
     pub(super) fn repeated_step(&self, now: Instant) -> u64 {
         self.long_step_ended_at.map_or(0, |at| now.since(at).max(self.repeated_step))
@@ -155,8 +173,8 @@ impl Meter {
         self.done = reading.done;
         let work = reading.done - self.window.done;
         let has_caught_up = work >= self.window.waiting;
-        if has_caught_up {
-            self.behind_since = None;
+        while self.unfinished.front().is_some_and(|window| window.done_at <= reading.done) {
+            self.unfinished.pop_front();
         }
         // A window that began without work holds idle time.
         let has_been_idle = reading.waiting == 0 || self.window.waiting == 0;
@@ -186,8 +204,9 @@ impl Meter {
             }
             _ => (measured.step >= WINDOW_MIN).then_some(measured),
         };
-        if !has_caught_up {
-            self.behind_since.get_or_insert(self.window.began_at);
+        let done_at = self.window.done + self.window.waiting;
+        if !has_caught_up && self.unfinished.back().is_none_or(|last| last.done_at < done_at) {
+            self.unfinished.push_back(Unfinished { began_at: self.window.began_at, done_at });
         }
         self.window = Window::new(reading, now);
     }
@@ -222,6 +241,28 @@ mod tests {
     fn latency_is_not_taken_for_saturation() {
         let steps: Vec<u64> = (0..100).map(|step| step * 40).collect();
         assert_eq!(estimate(10, 400, &steps), None);
+    }
+
+    /// The oldest wait in milliseconds after a minute, if one unit is completed every 100 ms.
+    fn oldest_wait(waiting_at_step: impl Fn(u64) -> u64) -> u64 {
+        let mut meter = Meter::default();
+        let time = |step| Instant(step * 100 * MILLISECOND);
+        for done in 1..=600 {
+            let reading = Reading { done, waiting: waiting_at_step(done) };
+            meter.observe(reading, time(done), false, || 0);
+        }
+        assert!(meter.speed.is_some_and(|speed| speed.is_saturated));
+        meter.oldest_wait(time(600)) / MILLISECOND
+    }
+
+    #[test]
+    fn a_steady_pipeline_waits_only_for_its_latency() {
+        assert!((700..=1_000).contains(&oldest_wait(|_| 10)));
+    }
+
+    #[test]
+    fn the_wait_grows_at_twice_the_capacity() {
+        assert!((29_500..=30_000).contains(&oldest_wait(|step| step)));
     }
 
     #[test]
