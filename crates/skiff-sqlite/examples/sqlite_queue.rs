@@ -95,8 +95,8 @@ fn expire(db: &mut Transaction<'_>, now: LogTime) -> rusqlite::Result<(u64, Stri
     last.ok_or(rusqlite::Error::QueryReturnedNoRows)
 }
 
-/// Stores the effects of each command with the cursors before and after it. Two leaders can
-/// overlap, but only one can continue from a cursor.
+/// Stores the effects of each command, and then a row with the cursors before and after it. Two
+/// leaders can overlap, but only one can continue from a cursor.
 async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     // SQLite would create a file that all users can read. The temporary file is private.
     let directory = std::path::absolute(sink)?.with_file_name("");
@@ -104,10 +104,9 @@ async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     let mut sink = Connection::open(sink)?;
     sink.execute_batch(
         "PRAGMA journal_mode = WAL;
-         CREATE TABLE IF NOT EXISTS effects (effect TEXT);
-         CREATE TABLE IF NOT EXISTS cursors (before TEXT UNIQUE, after TEXT)",
+         CREATE TABLE IF NOT EXISTS effects (effect TEXT, before TEXT UNIQUE, after TEXT)",
     )?;
-    let last = "SELECT after FROM cursors ORDER BY rowid DESC";
+    let last = "SELECT after FROM effects ORDER BY rowid DESC";
     let last: Option<String> = sink.query_row(last, [], |row| row.get(0)).optional()?;
     let mut cursor = last.map_or(Ok(Cursor::START), |text| text.parse())?;
     let mut feed = node.feed_from(cursor).await?;
@@ -118,11 +117,11 @@ async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
         let is_hold_due = next.index().0 >= hold_at;
         if !effects.is_empty() || is_hold_due {
             let step = sink.transaction()?;
-            let cursors = (cursor.to_string(), next.to_string());
-            step.execute("INSERT INTO cursors VALUES (?, ?)", cursors)?;
             for effect in effects {
-                step.execute("INSERT INTO effects VALUES (?)", [effect])?;
+                step.execute("INSERT INTO effects (effect) VALUES (?)", [effect])?;
             }
+            let cursors = (cursor.to_string(), next.to_string());
+            step.execute("INSERT INTO effects (before, after) VALUES (?, ?)", cursors)?;
             step.commit()?;
             cursor = next;
         }

@@ -34,8 +34,9 @@ fn start(cluster: &mut Cluster, node: usize) {
 fn effects(cluster: &mut Cluster, last: &str) -> Vec<String> {
     let sink = Connection::open(cluster.directory.path().join("effects.db")).unwrap();
     eventually(last, || {
-        let read =
-            sink.prepare("SELECT effect FROM effects ORDER BY rowid").and_then(|mut rows| {
+        let read = sink
+            .prepare("SELECT effect FROM effects WHERE effect NOT NULL ORDER BY rowid")
+            .and_then(|mut rows| {
                 rows.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()
             });
         let complete = read.ok().filter(|all| all.last().is_some_and(|effect| effect == last));
