@@ -280,13 +280,13 @@ async fn check_space(world: &'static World, server: &'static Server) {
     persist(&format!("free the space of {}", server.name), is_all_visible).await;
 }
 
-/// A node looks for its files about once a second, and a small host for those of its sleeping groups
-/// every five seconds. Only then is the state saved. An earlier power cut rightly loses the data of a
-/// sole voter.
+/// A node looks for its files about once a second. A host has ten of its sleeping groups do so each
+/// second, and pauses for five after the last. Only then is the state saved. An earlier power cut
+/// rightly loses the data of a sole voter.
 async fn let_nodes_notice_lost_files(world: &World) {
     let noticed_within = match world.plan.topology {
         Topology::Nodes => Duration::from_secs(3),
-        Topology::Hosts => Duration::from_secs(7),
+        Topology::Hosts => Duration::from_secs(6 + world.groups.len().div_ceil(10) as u64),
     };
     // A step can run later than planned.
     let losses = world.servers.iter().filter_map(|server| lock(&server.state).files_changed_at);

@@ -72,6 +72,15 @@ fn a_priority_does_not_move_the_leader_to_an_erratic_disk() {
     assert_eq!(code, Some(0), "{output}");
 }
 
+/// Slow disks keep the queue busy with small commands, whose rate says nothing about the links.
+#[test]
+fn a_large_command_in_a_slow_pipeline_causes_no_refusal() {
+    let plan =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plans/large-command-in-a-slow-pipeline.json");
+    let Finished { code, output } = simulate(&["--plan", plan]);
+    assert_eq!(code, Some(0), "{output}");
+}
+
 #[test]
 fn neither_a_trace_nor_a_saved_plan_changes_a_run() {
     let file = format!("{}/plan-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());
