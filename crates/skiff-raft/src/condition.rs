@@ -174,7 +174,8 @@ impl Problem<'_> {
                 let problem = format!(
                     "this node is copying the feed after the hold `{name}` at index {index}"
                 );
-                let remedy = "keep the other members running until it has finished";
+                let remedy = "keep the other members running until it has finished; if that lasts, \
+                              free some space on this node's disk, or advance the hold";
                 Condition::new("feed-hold-copying", Warning, problem, remedy)
             }
             Self::HoldLost(FeedHoldStatus { name, index, .. }) => {

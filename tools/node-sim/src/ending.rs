@@ -29,6 +29,7 @@ use crate::{
 const CALLS_END_WITHIN: Duration = Duration::from_secs(120);
 /// Enough for several elections on a host.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
+const COPYING: &str = "feed-hold-copying";
 const LINEARIZABLE: Freshness =
     Freshness { consistency: Consistency::Linearizable, staleness: Duration::ZERO };
 
@@ -106,9 +107,16 @@ pub(crate) async fn consume_during_procedures(world: &'static World) {
     }
 }
 
-/// Does what the error `ENOSPC` asks for. On a host, any group's hold takes space.
+/// Does what the error `ENOSPC` asks for, and a copy of the held feed that lacks space. On a host, any
+/// group's hold takes space.
 async fn advance_holds(world: &'static World, consumers: Consumers) {
     for group in world.groups.values() {
+        let servers: Vec<_> = group.servers().iter().map(|index| &world.servers[*index]).collect();
+        let mut is_copy_crowded = false;
+        for server in &servers {
+            is_copy_crowded |=
+                is_nearly_full(world, server) && has_condition(server, group, COPYING).await;
+        }
         let advance = move |program: Arc<ServerProgram>| async move {
             let replica = program.replica(group.id).ok_or("its node is down")?;
             let instance = &replica.instance;
@@ -118,10 +126,27 @@ async fn advance_holds(world: &'static World, consumers: Consumers) {
                 AnyNode::Etcd(_) => Ok(()),
             }
         };
-        for server in group.servers().into_iter().map(|index| &world.servers[index]) {
-            let _is_retried = on_server(server, advance).await;
+        for server in servers {
+            let can_help_copy = is_copy_crowded && !has_condition(server, group, COPYING).await;
+            if can_help_copy || has_condition(server, group, "disk-full").await {
+                let _is_retried = on_server(server, advance).await;
+            }
         }
     }
+}
+
+/// The volume can be too full for a chunk while the log still has space in its own files.
+fn is_nearly_full(world: &World, server: &Server) -> bool {
+    server.machine.used_bytes() > world.plan.hardware.volume_bytes / 4 * 3
+}
+
+async fn has_condition(server: &'static Server, group: &'static Group, code: &'static str) -> bool {
+    let check = move |program: Arc<ServerProgram>| async move {
+        let replica = program.replica(group.id).ok_or("its node is down")?;
+        let status = with_node!(&replica.node, node => node.status().await);
+        Ok(status.conditions.iter().any(|condition| condition.code == code))
+    };
+    on_server(server, check).await.unwrap_or(false)
 }
 
 async fn advance_hold<M: KvMachine>(
@@ -130,9 +155,7 @@ async fn advance_hold<M: KvMachine>(
     instance: &Instance,
     consumers: Consumers,
 ) -> Result<(), String> {
-    let status = node.status().await;
-    let is_full = status.conditions.iter().any(|condition| condition.code == "disk-full");
-    if !is_full || status.feed_holds.iter().all(|hold| hold.name != feed::HOLD) {
+    if node.status().await.feed_holds.iter().all(|hold| hold.name != feed::HOLD) {
         return Ok(());
     }
     if consumers == Consumers::MayRun {
