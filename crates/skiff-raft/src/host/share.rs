@@ -10,7 +10,6 @@
 
 use std::{
     collections::BTreeMap,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -126,7 +125,7 @@ impl Budgets {
         let thread = self.thread.clone();
         let began = Instant::now();
         self.thread.runtime.spawn(async move {
-            thread.run(pin!(sleep(PACE_INTERVAL))).await;
+            thread.run(sleep(PACE_INTERVAL)).await;
             if let Some(excess) = began.elapsed().checked_sub(BUSY) {
                 sleep(excess.min(20 * BUSY)).await;
             }
