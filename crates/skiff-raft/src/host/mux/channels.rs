@@ -25,6 +25,7 @@ use std::{
 };
 
 use skiff_replica::transport::{Accepted, Ask, Body, Channel, Envelope, Inbox, Request, Signal};
+use slab::Slab;
 
 use crate::threads::lock;
 
@@ -53,10 +54,12 @@ pub(super) struct Listeners {
 }
 
 /// The name of a channel, which stays when it reopens. Keys sort by group first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) group: u64,
     pub(super) first_number: u64,
+    /// The channel's place in [`Ends`].
+    slot: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,6 +97,37 @@ struct End {
     held: Vec<Envelope>,
 }
 
+/// The channels that are not closed. Every message looks up its channel, so that takes no hash.
+#[derive(Default)]
+struct Ends(Slab<Slot>);
+
+struct Slot {
+    /// Slots are reused, and the handle of a closed channel must not reach its successor.
+    key: Key,
+    end: End,
+}
+
+impl Ends {
+    fn insert(&mut self, group: u64, end: End) -> Key {
+        let key = Key { group, first_number: end.number, slot: self.0.vacant_key() };
+        self.0.insert(Slot { key, end });
+        key
+    }
+
+    fn get(&self, key: Key) -> Option<&End> {
+        self.0.get(key.slot).filter(|slot| slot.key == key).map(|slot| &slot.end)
+    }
+
+    fn get_mut(&mut self, key: Key) -> Option<&mut End> {
+        self.0.get_mut(key.slot).filter(|slot| slot.key == key).map(|slot| &mut slot.end)
+    }
+
+    fn remove(&mut self, key: Key) -> Option<End> {
+        self.get(key)?;
+        Some(self.0.remove(key.slot).end)
+    }
+}
+
 /// A message of the channel protocol.
 #[derive(Clone, Copy)]
 pub(super) struct Control {
@@ -124,8 +158,7 @@ pub(super) struct Channels {
     /// Whether the trunk is connected.
     pub(super) is_up: bool,
     pub(super) effects: VecDeque<Effect>,
-    /// The channels that are not closed.
-    ends: HashMap<Key, End>,
+    ends: Ends,
     /// The keys of `ends`, to find a group's.
     ordered: BTreeSet<Key>,
     /// The channels by their current numbers. An accepted channel that is down has none.
@@ -139,7 +172,7 @@ pub(super) struct Channels {
 impl Channels {
     /// A channel's number and phase, unless it is closed.
     pub(super) fn status(&self, key: Key) -> Option<ChannelStatus> {
-        let end = self.ends.get(&key)?;
+        let end = self.ends.get(key)?;
         Some(ChannelStatus { number: end.number, phase: end.phase })
     }
 
@@ -151,18 +184,16 @@ impl Channels {
     /// Adds a channel at the dialling end.
     pub(super) fn open(&mut self, group: u64) -> Key {
         self.last_number += 1;
-        let key = Key { group, first_number: self.last_number };
         // Otherwise `trunk_up` sends it.
         if self.is_up {
-            self.send(key.first_number, Channel::Open(group));
+            self.send(self.last_number, Channel::Open(group));
         }
-        self.insert(key, Phase::Down);
-        key
+        self.insert(group, self.last_number, Phase::Down)
     }
 
     /// Sets a channel's inbox, and delivers the signals that were waiting for it.
     pub(super) fn listen(&mut self, key: Key, inbox: Inbox) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
+        let Some(end) = self.ends.get_mut(key) else { return };
         end.inbox = Some(inbox);
         // These are older than any signal that is still queued, so they go to the front.
         for signal in mem::take(&mut end.early).into_iter().rev() {
@@ -173,7 +204,7 @@ impl Channels {
     /// The inbox for a signal. Without an inbox the signal is kept, and for a closed channel it is
     /// dropped.
     pub(super) fn route(&mut self, key: Key, signal: Signal) -> Option<(Inbox, Signal)> {
-        let end = self.ends.get_mut(&key)?;
+        let end = self.ends.get_mut(key)?;
         if let Some(inbox) = &end.inbox {
             return Some((inbox.clone(), signal));
         }
@@ -183,7 +214,7 @@ impl Channels {
 
     /// Removes a channel for good. Returns its inbox, which must be dropped without the lock.
     pub(super) fn close(&mut self, key: Key) -> Option<Inbox> {
-        let end = self.ends.remove(&key)?;
+        let end = self.ends.remove(key)?;
         self.ordered.remove(&key);
         self.held_bytes -= content_len(&end.held);
         // If the number is gone, the peer has closed the channel already.
@@ -197,7 +228,7 @@ impl Channels {
     /// A group has started on this host. Notifies the diallers that wait for it.
     pub(super) fn started(&mut self, group: u64) {
         for key in self.of_group(group) {
-            let Some(end) = self.ends.get_mut(&key) else { continue };
+            let Some(end) = self.ends.get_mut(key) else { continue };
             if matches!(end.phase, Phase::Absent { .. }) {
                 end.phase = Phase::Unused;
                 let number = end.number;
@@ -209,7 +240,7 @@ impl Channels {
     /// A group was created or deleted on this host. Notifies the diallers that wait for it.
     pub(super) fn set_stored(&mut self, group: u64, is_stored: bool) {
         for key in self.of_group(group) {
-            let Some(end) = self.ends.get_mut(&key) else { continue };
+            let Some(end) = self.ends.get_mut(key) else { continue };
             if matches!(end.phase, Phase::Absent { .. }) {
                 end.phase = Phase::Absent { is_stored };
                 let number = end.number;
@@ -233,7 +264,7 @@ impl Channels {
     pub(super) fn trunk_up(&mut self) {
         self.is_up = true;
         for key in &self.ordered {
-            if let Some(end) = self.ends.get(key) {
+            if let Some(end) = self.ends.get(*key) {
                 let open = Control { number: end.number, step: Channel::Open(key.group) };
                 self.effects.push_back(Effect::Send(open));
             }
@@ -266,14 +297,14 @@ impl Channels {
             if let Body::Channel(Channel::Open(group)) = envelope.body
                 && !self.is_dialler
             {
-                self.receive_open(Key { group, first_number: number }, listeners);
+                self.receive_open(group, number, listeners);
             }
             return;
         };
         if let Body::Channel(step) = envelope.body {
             return self.receive_control(key, step);
         }
-        let Some(end) = self.ends.get(&key) else { return };
+        let Some(end) = self.ends.get(key) else { return };
         match end.phase {
             // No node is listening. Senders repeat what they need after `Up`.
             Phase::Down | Phase::Absent { .. } => {}
@@ -288,26 +319,27 @@ impl Channels {
     }
 
     /// Answers the dialler's request for a new channel.
-    fn receive_open(&mut self, key: Key, listeners: &Listeners) {
-        let is_full =
-            self.ends.len() >= CHANNELS_MAX || self.of_group(key.group).len() >= GROUP_CHANNELS_MAX;
+    fn receive_open(&mut self, group: u64, number: u64, listeners: &Listeners) {
+        let siblings = self.of_group(group);
+        let is_full = self.ordered.len() >= CHANNELS_MAX || siblings.len() >= GROUP_CHANNELS_MAX;
         // A faulty dialler may reuse the number of a channel that is down, but still has a handle.
-        let reply = if is_full || self.ends.contains_key(&key) {
+        let is_reused = siblings.iter().any(|key| key.first_number == number);
+        let reply = if is_full || is_reused {
             Channel::Close
-        } else if lock(&listeners.running).contains_key(&key.group) {
-            self.insert(key, Phase::Unused);
+        } else if lock(&listeners.running).contains_key(&group) {
+            self.insert(group, number, Phase::Unused);
             Channel::Opened
         } else {
-            let is_stored = lock(&listeners.stored).contains(&key.group);
-            self.insert(key, Phase::Absent { is_stored });
+            let is_stored = lock(&listeners.stored).contains(&group);
+            self.insert(group, number, Phase::Absent { is_stored });
             absence(is_stored)
         };
-        self.send(key.first_number, reply);
+        self.send(number, reply);
     }
 
     /// Handles a step for an existing channel. A step that does not fit its phase is ignored.
     fn receive_control(&mut self, key: Key, step: Channel) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
+        let Some(end) = self.ends.get_mut(key) else { return };
         match (step, end.phase) {
             (Channel::Close, _) => self.down(key, "the peer closed the channel"),
             (Channel::Absent | Channel::Stored, Phase::Down | Phase::Absent { .. }) => {
@@ -323,7 +355,7 @@ impl Channels {
 
     /// Keeps a request until the channel's first other envelope arrives.
     fn hold(&mut self, key: Key, request: Envelope) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
+        let Some(end) = self.ends.get_mut(key) else { return };
         self.held_bytes += request.content_len();
         end.held.push(request);
         // A peer that never sends a hello must not fill the memory.
@@ -334,7 +366,7 @@ impl Channels {
 
     /// Passes an unused channel to its group, with its first envelope and the held requests.
     fn accept(&mut self, key: Key, first: Envelope, listeners: &Listeners) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
+        let Some(end) = self.ends.get_mut(key) else { return };
         // Without a listener the group is stopping, and `stopped` will close the channel.
         let Some(listener) = lock(&listeners.running).get(&key.group).cloned() else { return };
         end.phase = Phase::Up;
@@ -353,7 +385,7 @@ impl Channels {
 
     /// Passes an envelope to the group, unless it is a command that the group refuses.
     fn deliver(&mut self, key: Key, envelope: Envelope) {
-        let Some(end) = self.ends.get(&key) else { return };
+        let Some(end) = self.ends.get(key) else { return };
         // TLS lets no client send a node ID.
         let is_from_client = envelope.from.0 == 0;
         if let Body::Request(request) = &envelope.body
@@ -369,7 +401,7 @@ impl Channels {
 
     /// Retires a channel's number, so that envelopes that are still in flight are dropped.
     fn down(&mut self, key: Key, reason: &str) {
-        let Some(end) = self.ends.get_mut(&key) else { return };
+        let Some(end) = self.ends.get_mut(key) else { return };
         if self.keys.remove(&end.number).is_none() {
             return; // An accepted channel that is down already.
         }
@@ -394,16 +426,16 @@ impl Channels {
         }
     }
 
-    fn insert(&mut self, key: Key, phase: Phase) {
-        let number = key.first_number;
-        self.ends.insert(key, End { number, phase, ..End::default() });
+    fn insert(&mut self, group: u64, number: u64, phase: Phase) -> Key {
+        let key = self.ends.insert(group, End { number, phase, ..End::default() });
         self.ordered.insert(key);
         self.keys.insert(number, key);
+        key
     }
 
     fn of_group(&self, group: u64) -> Vec<Key> {
-        let first = Key { group, first_number: 0 };
-        let last = Key { group, first_number: u64::MAX };
+        let first = Key { group, first_number: 0, slot: 0 };
+        let last = Key { group, first_number: u64::MAX, slot: usize::MAX };
         self.ordered.range(first..=last).copied().collect()
     }
 

@@ -148,3 +148,15 @@ fn a_trunk_has_only_a_few_channels_to_one_group() {
     received(&mut channels, &Listeners::default(), &opens);
     assert_eq!((1..100).filter(|number| channels.is_current(*number)).count(), 16);
 }
+
+#[test]
+fn a_closed_channel_does_not_reach_the_one_in_its_place() {
+    let mut channels = Channels::default();
+    channels.is_dialler = true;
+    let closed = channels.open(7);
+    channels.close(closed);
+    let next = channels.open(7);
+    assert!(channels.status(closed).is_none());
+    channels.close(closed);
+    assert!(channels.status(next).is_some());
+}
