@@ -125,7 +125,7 @@ impl Budgets {
         let thread = self.thread.clone();
         let began = Instant::now();
         self.thread.runtime.spawn(async move {
-            thread.run(sleep(PACE_INTERVAL)).await;
+            thread.run(Box::pin(sleep(PACE_INTERVAL))).await;
             if let Some(excess) = began.elapsed().checked_sub(BUSY) {
                 sleep(excess.min(20 * BUSY)).await;
             }
