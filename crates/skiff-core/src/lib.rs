@@ -53,6 +53,7 @@ pub use message::{Append, AppendOutcome, AppendReply, Message};
 pub use output::{Apply, Event, Output, StateName, Write};
 pub use progress::{PeerState, PeerStatus};
 pub use raft::{Raft, commit_status::CommitStatus, compaction::SnapshotPoint, status::Status};
+pub use role::leader::unawaited::Unawaited;
 pub use run::Run;
 pub use run_queue::RunQueue;
 pub use types::{

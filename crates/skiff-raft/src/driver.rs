@@ -117,7 +117,7 @@ use self::{
     leader_calls::LeaderCallSender,
     leader_tasks::LeaderTasks,
     machine::MachineLane,
-    mailbox::{BATCH_MAX, Mailbox, Message, Receiver},
+    mailbox::{BATCH_MAX, Interest, Mailbox, Message, Receiver},
     memory::Memory,
     network::Network,
     publisher::Publisher,
@@ -277,6 +277,7 @@ impl Driver {
                 armed_for = deadline;
                 timer.as_mut().reset(self.clock.runtime_instant(deadline));
             }
+            let interest = self.interest();
             tokio::select! {
                 biased;
                 // The disk lane comes first, so that a full mailbox cannot delay the writes that
@@ -286,9 +287,7 @@ impl Driver {
                     self.disk_job_completed(result);
                     continue;
                 }
-                // `Input::Applied` wakes a waiting driver only if the replica has work that depends
-                // on it. Otherwise it stays in the mailbox until the next wake-up.
-                () = inbox.wait(self.replica.awaits_apply()) => {}
+                () = inbox.wait(interest) => {}
                 () = &mut timer => {}
             }
             // A group may have to let the other groups of its host run first.
@@ -307,6 +306,7 @@ impl Driver {
                 requeue().await;
                 inbox.take(None);
             }
+            self.handle_unawaited(&mut inbox);
             self.now = self.clock.now();
             // Handle messages before timeouts: a heartbeat that has arrived prevents an election.
             self.handle_batch(&mut inbox, BATCH_MAX);
@@ -318,6 +318,16 @@ impl Driver {
                 self.activity.end_rest();
                 self.step(Input::Timeout);
             }
+        }
+    }
+
+    /// An input on which no work of the replica depends stays in the mailbox until the next wake-up.
+    fn interest(&self) -> Interest {
+        // The result of a disk job would overtake the unawaited inputs.
+        let may_delay = self.share.is_some() && !self.storage.is_busy();
+        Interest {
+            awaits_apply: self.replica.awaits_apply(),
+            unawaited: may_delay.then(|| (self.replica.unawaited(), self.clock)),
         }
     }
 
@@ -347,7 +357,7 @@ impl Driver {
             tokio::select! {
                 () = share.budgets.pace_last() => {}
                 () = tokio::time::sleep_until(timer_at), if timer.is_some() => {}
-                () = inbox.wait(true) => {}
+                () = inbox.wait(Interest::ALL) => {}
             }
         } else if can_wait && !self.storage.is_busy() && inbox.has_only_link_changes() {
             tokio::select! {

@@ -1,9 +1,9 @@
 //! Inputs that a driver passes to a replica.
 
 use bytes::Bytes;
-use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, WriteId};
+use skiff_core::{Entry, Index, Instant, LoadError, LoadId, Position, Token, Unawaited, WriteId};
 use skiff_storage::{DiskSpace, Recovered, Remark, SnapshotInfo, StoreCause};
-use skiff_transport::{Consistency, MemberChange, SessionAsk, Signal};
+use skiff_transport::{Body, Consistency, MemberChange, SessionAsk, Signal};
 
 #[cfg(doc)]
 use crate::job::Job;
@@ -279,4 +279,19 @@ pub enum LocalRequest {
     Compare,
     /// Removes this node from the membership. Responds with no bytes.
     Leave,
+}
+
+impl Input {
+    /// Whether this is one of the inputs that the replica [does not await](crate::Replica::unawaited).
+    #[must_use]
+    pub fn is_in(&self, unawaited: &Unawaited) -> bool {
+        match self {
+            Self::Persisted { .. } => unawaited.has_write(),
+            Self::Signal { signal: Signal::Received(envelope), .. } => match &envelope.body {
+                Body::Raft { term, message } => unawaited.has_message(*term, message),
+                _ => false,
+            },
+            _ => false,
+        }
+    }
 }

@@ -36,7 +36,7 @@ mod routing;
 mod runs;
 mod sleeping;
 
-use skiff_core::{self as core, Instant, Raft, Token};
+use skiff_core::{self as core, Instant, Raft, Token, Unawaited};
 use skiff_storage::{Identity, Standing};
 
 use self::phase::{Exit, Phase};
@@ -357,6 +357,15 @@ impl Replica {
             || self.is_replaying()
             || self.shutdown.is_some()
             || self.removal.is_some()
+    }
+
+    /// The inputs that a driver [need not wake up for](Input::is_in). It must pass them on before any
+    /// later input or request, with the times at which they arrived. Ask only once no job is left.
+    #[must_use]
+    pub fn unawaited(&self) -> Unawaited {
+        // A sleeping replica may have no deadline that would end the delay.
+        let is_running = !self.is_asleep() && self.shutdown.is_none() && self.removal.is_none();
+        self.raft().filter(|_| is_running).map(Raft::unawaited).unwrap_or_default()
     }
 
     /// The node's status.

@@ -7,7 +7,7 @@ use crate::{
     output::StateName,
     progress::PeerStatus,
     raft::Raft,
-    role::Role,
+    role::{Role, leader::unawaited::Unawaited},
     types::{HardState, Index, Instant, LogTime, NodeId, Position, Term},
 };
 
@@ -105,6 +105,14 @@ impl Raft {
     pub fn awaits_apply(&self) -> bool {
         self.local.apply.is_blocked(self.local.config.apply_bytes)
             || (self.is_leader() && !self.is_caught_up_leader())
+    }
+
+    /// The inputs that a leader with [piggybacking](Self::set_piggybacking) need not wake up for. Ask
+    /// only once it has no output left.
+    #[must_use]
+    pub fn unawaited(&self) -> Unawaited {
+        let Role::Leader(leader) = &self.role else { return Unawaited::default() };
+        leader.unawaited(&self.local)
     }
 
     /// The leader of the current term, if known.

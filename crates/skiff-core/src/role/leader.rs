@@ -10,6 +10,7 @@ mod read_index;
 mod replication;
 mod send_snapshot;
 mod transfer;
+pub(crate) mod unawaited;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -18,3 +18,4 @@ mod read_batches;
 mod schedules;
 mod scripts;
 mod simulated;
+mod unawaited;

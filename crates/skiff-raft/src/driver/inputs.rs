@@ -16,6 +16,18 @@ use super::{
 use crate::clock::nanos;
 
 impl Driver {
+    /// Handles the inputs that have not woken the driver, each at the time of its arrival. A write
+    /// would otherwise seem to have lasted until this wake-up.
+    pub(super) fn handle_unawaited(&mut self, inbox: &mut Receiver) {
+        while let Some((arrived_at, count)) = inbox.first_unawaited() {
+            self.now = self.now.max(arrived_at);
+            for _ in 0..count {
+                let Some(message) = inbox.next_message() else { break };
+                self.handle(message);
+            }
+        }
+    }
+
     /// Handles up to `limit` messages, and then about as many requests.
     ///
     /// Messages come first, so that a backlog of commands delays no heartbeat. The replica also
@@ -43,6 +55,7 @@ impl Driver {
             Message::Input(Input::Signal { link, signal: Signal::Received(envelope) }) => {
                 self.receive(link, envelope);
             }
+            Message::Unawaited(_, input) => self.handle(Message::Input(input)),
             Message::FromClient(message) => self.receive(message.link, message.envelope),
             Message::Screened(request, answer) => {
                 self.network.answer(request.link, answer, self.now, &self.replica);

@@ -3,7 +3,8 @@
 //! The application's requests have one queue, and peers' messages and the results of jobs another,
 //! so a backlog of commands delays no heartbeat. Only the first message wakes a waiting driver,
 //! which then takes all of them under one lock. The state machine's progress wakes it only if work
-//! waits for that, which saves a turn per batch.
+//! waits for that, which saves a turn per batch. Nor do the inputs that a group's leader
+//! [does not await](skiff_replica::Replica::unawaited).
 
 use std::{
     collections::VecDeque,
@@ -16,9 +17,9 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use skiff_replica::{
-    CommandError, CommandMode, HoldChange, Index, Input, LinkId, LogTime, MachineError, Notice,
-    Outcome, ReadError, Refused,
-    core::Entry,
+    CommandError, CommandMode, HoldChange, Index, Input, Instant, LinkId, LogTime, MachineError,
+    Notice, Outcome, ReadError, Refused,
+    core::{Entry, Unawaited},
     storage::StoreError,
     transport::{Answer, Connection, Consistency, SessionAsk, Signal},
 };
@@ -31,7 +32,11 @@ use super::{
     reply::{CommandReply, Reply},
     wakeups::Wakeup,
 };
-use crate::{clock::nanos, feed::history::Window, status::Status};
+use crate::{
+    clock::{Clock, nanos},
+    feed::history::Window,
+    status::Status,
+};
 
 /// About the most messages, and the most requests, that are handled before the replica's jobs run.
 pub(super) const BATCH_MAX: usize = 2048;
@@ -133,6 +138,8 @@ impl Request {
 /// A message from the transport or one of the driver's components.
 pub(crate) enum Message {
     Input(Input),
+    /// An input that has not woken the driver, and the time at which it arrived.
+    Unawaited(Instant, Input),
     Accepted(Arc<dyn Connection>),
     FromClient(Box<ClientMessage>),
     /// A screen's answer to a client's request, which counts against the intake until then.
@@ -150,6 +157,19 @@ pub(crate) enum Message {
     Barrier(oneshot::Sender<()>),
 }
 
+/// The messages that wake a waiting driver. By default, all but [`Input::Applied`] do.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Interest {
+    /// Whether an applied batch wakes the driver.
+    pub(crate) awaits_apply: bool,
+    /// The inputs that do not, and the clock that records their arrival.
+    pub(crate) unawaited: Option<(Unawaited, Clock)>,
+}
+
+impl Interest {
+    pub(crate) const ALL: Self = Self { awaits_apply: true, unawaited: None };
+}
+
 #[derive(Default)]
 struct Queues {
     messages: VecDeque<Message>,
@@ -163,8 +183,7 @@ struct Queues {
     block: BytesMut,
     /// Present while the driver waits.
     driver: Option<Waker>,
-    /// Whether [`Input::Applied`] must wake the driver.
-    awaits_apply: bool,
+    interest: Interest,
     is_closed: bool,
 }
 
@@ -201,9 +220,19 @@ impl Mailbox {
 
     pub(crate) fn put(&self, message: Message) {
         let mut queues = self.queues();
-        if !queues.is_closed {
-            queues.messages.push_back(message);
-            Self::wake_driver(queues);
+        if queues.is_closed {
+            return;
+        }
+        // Once the driver is woken, its interest is out of date.
+        let unawaited = queues.interest.unawaited.filter(|_| queues.driver.is_some());
+        match (message, unawaited) {
+            (Message::Input(input), Some((inputs, clock))) if input.is_in(&inputs) => {
+                queues.messages.push_back(Message::Unawaited(clock.now(), input));
+            }
+            (message, _) => {
+                queues.messages.push_back(message);
+                Self::wake_driver(queues);
+            }
         }
     }
 
@@ -226,7 +255,7 @@ impl Mailbox {
             return messages.clear();
         }
         // Without new messages, the queue may still hold an applied batch that the driver awaits.
-        if !messages.is_empty() || (queues.awaits_apply && !queues.messages.is_empty()) {
+        if !messages.is_empty() || (queues.interest.awaits_apply && !queues.messages.is_empty()) {
             queues.messages.extend(messages.drain(..));
             Self::wake_driver(queues);
         }
@@ -332,8 +361,7 @@ pub(crate) struct Receiver {
 pub(crate) struct Waiter<'a> {
     /// Wakes the driver's task.
     waker: &'a Waker,
-    /// Whether an applied batch also wakes the driver.
-    awaits_apply: bool,
+    interest: Interest,
 }
 
 impl Receiver {
@@ -374,7 +402,7 @@ impl Receiver {
                 let mut queues = self.mailbox.queues();
                 if queues.messages.is_empty() && queues.requests.is_empty() {
                     queues.driver = Some(context.waker().clone());
-                    queues.awaits_apply = true;
+                    queues.interest = Interest::ALL;
                     return Poll::Pending;
                 }
             }
@@ -393,7 +421,7 @@ impl Receiver {
 
     /// Waits for a message or a request. Always lets the runtime's other tasks run first, because
     /// they write what the driver has just sent. Cancel safe.
-    pub(crate) async fn wait(&mut self, awaits_apply: bool) {
+    pub(crate) async fn wait(&mut self, interest: Interest) {
         if !self.is_empty() {
             // A backlog keeps the driver runnable. This yield also polls the sockets.
             tokio::task::yield_now().await;
@@ -401,7 +429,7 @@ impl Receiver {
         }
         let mut has_yielded = false;
         poll_fn(|context| {
-            self.take(Some(Waiter { waker: context.waker(), awaits_apply }));
+            self.take(Some(Waiter { waker: context.waker(), interest }));
             match (self.is_empty(), mem::replace(&mut has_yielded, true)) {
                 (true, _) => {}
                 // Items that are found on the first poll are returned on the second, so that the
@@ -424,7 +452,7 @@ impl Receiver {
         transfer(&mut queues.commands, &mut self.commands);
         let waiter = waiter.filter(|_| self.is_empty());
         queues.driver = waiter.map(|waiter| waiter.waker.clone());
-        queues.awaits_apply = waiter.is_some_and(|waiter| waiter.awaits_apply);
+        queues.interest = waiter.map(|waiter| waiter.interest).unwrap_or_default();
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -434,6 +462,19 @@ impl Receiver {
     /// A lower bound on the requests that are taken and not handled; exact for none and for one.
     pub(crate) fn requests(&self) -> usize {
         self.requests.len().max(self.commands.len())
+    }
+
+    /// The arrival of the first unawaited input, and the number of messages up to and including it.
+    pub(crate) fn first_unawaited(&self) -> Option<(Instant, usize)> {
+        for (position, message) in self.messages.iter().enumerate() {
+            match message {
+                Message::Unawaited(at, _) => return Some((*at, position + 1)),
+                Message::Input(Input::Applied { .. }) | Message::Notice(_) => {}
+                // This one has woken the driver, so no unawaited input follows.
+                _ => break,
+            }
+        }
+        None
     }
 
     pub(crate) fn next_message(&mut self) -> Option<Message> {
@@ -494,7 +535,7 @@ mod tests {
         let (mailbox, mut receiver) = Mailbox::new(1 << 20);
         let count = Arc::new(Count::default());
         let waker = Waker::from(Arc::clone(&count));
-        receiver.take(Some(Waiter { waker: &waker, awaits_apply: false }));
+        receiver.take(Some(Waiter { waker: &waker, interest: Interest::default() }));
         (0..100).for_each(|_| send(&mailbox, 1).unwrap());
         mailbox.input(Input::Timeout);
         receiver.take(None);
@@ -508,7 +549,8 @@ mod tests {
             let (mailbox, mut receiver) = Mailbox::new(1);
             let count = Arc::new(Count::default());
             let waker = Waker::from(Arc::clone(&count));
-            receiver.take(Some(Waiter { waker: &waker, awaits_apply }));
+            let interest = Interest { awaits_apply, unawaited: None };
+            receiver.take(Some(Waiter { waker: &waker, interest }));
             (1..=2).for_each(|index| mailbox.applied(Index(index)));
             mailbox.put_all(&mut Vec::new());
             assert_eq!(count.get() == 1, awaits_apply);

@@ -854,6 +854,12 @@ mutants! {
     /// A replica lets its driver delay a batch that a read waits for.
     ReadAwaitsNoBatch("read-awaits-no-batch", Scenario("delayed-inputs"), "delays", "",
         "The read waits for the driver's next tick."),
+    /// A leader does not await its own write, although that completes a quorum.
+    CommittingWriteUnawaited("committing-write-unawaited", Clusters, "delays", "",
+        "A command waits for the next heartbeat."),
+    /// A leader awaits only the replies that acknowledge a new round.
+    CommittingReplyUnawaited("committing-reply-unawaited", Clusters, "delays", "",
+        "Commands are committed only at heartbeats."),
     /// A node without a leader may be delayed although requests wait.
     RequestDeadlineDelayed("request-deadline-delayed", Scenario("delayed-inputs"), "answers", "",
         "Requests outlast their timeouts on a busy host."),

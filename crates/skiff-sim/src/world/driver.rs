@@ -88,6 +88,7 @@ impl<'d, 'w, C: Callers> Driver<'d, 'w, C> {
     /// Runs all of the replica's jobs, checks its state, and schedules its next wake-up.
     pub(crate) fn run_jobs(&mut self) -> Step {
         let (node, cx) = self.cluster.node(self.node);
+        node.check_delays(cx)?;
         node.complete_notices(cx);
         node.observe_rescue(cx);
         self.drain_jobs(|_| Ok(()))?;

@@ -84,7 +84,7 @@ impl Leader {
     }
 
     /// Whether no change of leader or of membership is in progress. Those must not be slowed down.
-    fn is_steady(&self, local: &Local) -> bool {
+    pub(super) fn is_steady(&self, local: &Local) -> bool {
         local.log.committed >= self.term_start
             && local.log.committed >= local.members.latest().0
             && local.membership().wishes.is_empty()

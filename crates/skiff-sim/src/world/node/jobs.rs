@@ -13,7 +13,12 @@ use super::{
     snapshots::{ChunkRead, SnapshotJob},
 };
 use crate::{
-    checker::{bounds, durable_identity::DurableIdentity, stubs},
+    checker::{
+        bounds,
+        delays::{self, Progress},
+        durable_identity::DurableIdentity,
+        stubs,
+    },
     plan::{MS, Point, SECOND},
     world::{
         context::{Context, Step},
@@ -33,9 +38,21 @@ impl Node {
     }
 
     pub(crate) fn step(&mut self, cx: &Context<'_>, input: Input) {
-        if let Some(process) = &mut self.process {
-            process.replica.step(self.clock.read(cx.now()), input);
+        let Some(Process { replica, delays, .. }) = &mut self.process else { return };
+        let is_unawaited = input.is_in(&replica.unawaited());
+        let before = replica.raft().filter(|_| is_unawaited).map(Progress::of);
+        replica.step(self.clock.read(cx.now()), input);
+        if let Some((before, raft)) = before.zip(replica.raft())
+            && delays.is_ok()
+        {
+            *delays = delays::after_unawaited_input(before, Progress::of(raft));
         }
+    }
+
+    /// Checks the inputs that the replica has not awaited.
+    pub(crate) fn check_delays(&self, cx: &mut Context<'_>) -> Step {
+        let Some(process) = &self.process else { return Ok(()) };
+        cx.check("delays", process.delays.clone())
     }
 
     /// Schedules a wake-up at the replica's deadline.

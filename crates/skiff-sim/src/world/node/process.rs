@@ -13,7 +13,7 @@ use super::{
     machine::{Host, Machine},
     snapshots::{SnapshotIo, SnapshotJob},
 };
-use crate::machine::Store;
+use crate::{failure::Verdict, machine::Store};
 
 pub(super) struct Process {
     pub(super) replica: Replica,
@@ -30,6 +30,8 @@ pub(super) struct Process {
     pub(super) needs_input: bool,
     /// A deadline of the replica may have passed unnoticed until this time.
     pub(super) delayed_until: u64,
+    /// The first failure among the steps for unawaited inputs.
+    pub(super) delays: Verdict,
 }
 
 /// The contents of a data directory at startup.
@@ -82,6 +84,7 @@ impl Process {
             written_while_measuring: None,
             needs_input: false,
             delayed_until: 0,
+            delays: Ok(()),
         })
     }
 
