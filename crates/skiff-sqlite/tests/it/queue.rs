@@ -157,5 +157,17 @@ async fn jobs_that_are_due_together_expire_in_one_command() {
     let (_, last) = node.command(Command::Expire).await.unwrap().unwrap();
     assert_eq!(last, "19");
     node.command(Command::Expire).await.unwrap().expect_err("no job is left to expire");
+
+    let sink = directory.path().join("effects.db");
+    let expired = async || {
+        let sql = "SELECT count(*) FROM effects WHERE effect LIKE 'expired %'";
+        let count = Connection::open(&sink).and_then(|db| db.query_row(sql, [], |row| row.get(0)));
+        such_that(count.unwrap_or(0), |count: &u64| *count == 20)
+    };
+    tokio::select! {
+        biased;
+        ended = example::outbox(&node, sink.to_str().unwrap()) => panic!("{ended:?}"),
+        _ = eventually_async("every effect of that command", expired) => {}
+    }
     node.stop().await.unwrap();
 }
