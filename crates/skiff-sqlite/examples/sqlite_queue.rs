@@ -97,7 +97,7 @@ fn expire(db: &mut Transaction<'_>, now: LogTime) -> rusqlite::Result<(u64, Stri
 
 /// Stores the effects of each command, and then a row with the cursors before and after it. Two
 /// leaders can overlap, but only one can continue from a cursor.
-pub(crate) async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
+async fn outbox(node: &Node<Sqlite<Queue>>, sink: &str) -> Result {
     // SQLite would create a file that all users can read. The temporary file is private.
     let directory = std::path::absolute(sink)?.with_file_name("");
     let _may_exist = tempfile::NamedTempFile::new_in(directory)?.persist_noclobber(sink);

@@ -40,7 +40,9 @@ fn effects(cluster: &mut Cluster, last: &str) -> Vec<String> {
                 rows.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()
             });
         let complete = read.ok().filter(|all| all.last().is_some_and(|effect| effect == last));
-        complete.ok_or_else(|| [0, 1, 2].map(|node| cluster.server(node).lines_so_far()))
+        let nodes = 0..cluster.addresses.len();
+        complete
+            .ok_or_else(|| Vec::from_iter(nodes.map(|node| cluster.server(node).lines_so_far())))
     })
 }
 
@@ -144,30 +146,27 @@ async fn sqlite_queue_soak() {
 
 #[tokio::test]
 async fn jobs_that_are_due_together_expire_in_one_command() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("machine-queue.db");
+    // Without timers, the jobs stay due until the example's process opens the same directory.
+    let mut cluster = Cluster::of(1);
+    let address = cluster.address(0);
+    let directory = cluster.directory.path().join("0");
+    let file = directory.join("machine-queue.db");
     let node = skiff::Node::builder().state_machine_with(|| Sqlite::<Queue>::open(file));
-    let node = node.data_dir(directory.path()).bootstrap().timers(false).start().await.unwrap();
-    node.replayed().await.unwrap();
+    let node = node.data_dir(directory).id(address).listen(address).peers([address]);
+    let node = node.timers(false).start().await.unwrap();
+    node.ready().await.unwrap();
     for number in 0..20 {
         node.command(Command::Push(number.to_string())).await.unwrap().unwrap();
         node.command(Command::Take(Duration::ZERO)).await.unwrap().unwrap();
     }
-
-    let (_, last) = node.command(Command::Expire).await.unwrap().unwrap();
-    assert_eq!(last, "19");
-    node.command(Command::Expire).await.unwrap().expect_err("no job is left to expire");
-
-    let sink = directory.path().join("effects.db");
-    let expired = async || {
-        let sql = "SELECT count(*) FROM effects WHERE effect LIKE 'expired %'";
-        let count = Connection::open(&sink).and_then(|db| db.query_row(sql, [], |row| row.get(0)));
-        such_that(count.unwrap_or(0), |count: &u64| *count == 20)
-    };
-    tokio::select! {
-        biased;
-        ended = example::outbox(&node, sink.to_str().unwrap()) => panic!("{ended:?}"),
-        _ = eventually_async("every effect of that command", expired) => {}
-    }
     node.stop().await.unwrap();
+    drop(node);
+
+    start(&mut cluster, 0);
+    let expired: Vec<_> = (0..20).map(|number| format!("expired {number}")).collect();
+    assert_eq!(effects(&mut cluster, "expired 19")[40..], expired);
+    // The outbox adds a row with the cursors after each command.
+    let sink = Connection::open(cluster.directory.path().join("effects.db")).unwrap();
+    let sql = "SELECT max(rowid) - min(rowid) + 1 FROM effects WHERE effect LIKE 'expired %'";
+    assert_eq!(sink.query_row(sql, [], |row| row.get(0)), Ok(20));
 }
