@@ -203,6 +203,7 @@ impl Local {
         let window = self.log.window_start(self.config.keep_entries, self.config.keep_bytes);
         let covered = self.covered();
         let due = covered.min(window);
+        // Also during a pause, or a hold that has since moved would still be reported as blocking.
         self.blocking_hold = self.hold.filter(|hold| *hold < due);
         if self.is_compaction_paused {
             return;

@@ -117,7 +117,7 @@ use self::{
     leader_calls::LeaderCallSender,
     leader_tasks::LeaderTasks,
     machine::MachineLane,
-    mailbox::{BATCH_MAX, Interest, Mailbox, Message, Receiver},
+    mailbox::{BATCH_MAX, Delayed, Interest, Mailbox, Message, Receiver},
     memory::Memory,
     network::Network,
     publisher::Publisher,
@@ -325,10 +325,8 @@ impl Driver {
     fn interest(&self) -> Interest {
         // The result of a disk job would overtake the unawaited inputs.
         let may_delay = self.share.is_some() && !self.storage.is_busy();
-        Interest {
-            awaits_apply: self.replica.awaits_apply(),
-            unawaited: may_delay.then(|| (self.replica.unawaited(), self.clock)),
-        }
+        let delayed = || Delayed { inputs: self.replica.unawaited(), clock: self.clock };
+        Interest { awaits_apply: self.replica.awaits_apply(), unawaited: may_delay.then(delayed) }
     }
 
     /// Lets a group wait behind the others, unless it has work that a client or a peer awaits.

@@ -162,8 +162,16 @@ pub(crate) enum Message {
 pub(crate) struct Interest {
     /// Whether an applied batch wakes the driver.
     pub(crate) awaits_apply: bool,
-    /// The inputs that do not, and the clock that records their arrival.
-    pub(crate) unawaited: Option<(Unawaited, Clock)>,
+    /// The inputs that do not.
+    pub(crate) unawaited: Option<Delayed>,
+}
+
+/// Inputs that stay in the mailbox until something else wakes the driver.
+#[derive(Clone, Copy)]
+pub(crate) struct Delayed {
+    pub(crate) inputs: Unawaited,
+    /// Records their arrival, so that the wait does not count as the disk's or a peer's latency.
+    pub(crate) clock: Clock,
 }
 
 impl Interest {
@@ -226,7 +234,7 @@ impl Mailbox {
         // Once the driver is woken, its interest is out of date.
         let unawaited = queues.interest.unawaited.filter(|_| queues.driver.is_some());
         match (message, unawaited) {
-            (Message::Input(input), Some((inputs, clock))) if input.is_in(&inputs) => {
+            (Message::Input(input), Some(Delayed { inputs, clock })) if input.is_in(&inputs) => {
                 queues.messages.push_back(Message::Unawaited(clock.now(), input));
             }
             (message, _) => {
@@ -469,8 +477,9 @@ impl Receiver {
         for (position, message) in self.messages.iter().enumerate() {
             match message {
                 Message::Unawaited(at, _) => return Some((*at, position + 1)),
+                // These may have left the driver asleep.
                 Message::Input(Input::Applied { .. }) | Message::Notice(_) => {}
-                // This one has woken the driver, so no unawaited input follows.
+                // Any other message has woken the driver, so no unawaited input follows.
                 _ => break,
             }
         }
