@@ -106,8 +106,9 @@ mod ticks;
 pub(crate) mod wakeups;
 pub(crate) mod workers;
 
-use std::{mem, time::Duration};
+use std::{mem, ptr, time::Duration};
 
+use branches::prefetch_read_data;
 use skiff_replica::{Input, Instant, LocalCommand, Notice, Replica, transport::Signal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -292,6 +293,7 @@ impl Driver {
             }
             // A group may have to let the other groups of its host run first.
             if self.share.is_some() {
+                self.prefetch();
                 self.await_turn(&mut inbox, deadline < tick).await;
             }
             // A multi-thread runtime runs a woken task next, so the first caller to submit would
@@ -327,6 +329,17 @@ impl Driver {
         let may_delay = self.share.is_some() && !self.storage.is_busy();
         let delayed = || Delayed { inputs: self.replica.unawaited(), clock: self.clock };
         Interest { awaits_apply: self.replica.awaits_apply(), unawaited: may_delay.then(delayed) }
+    }
+
+    /// Requests all of the driver's memory at once. Thousands of groups do not fit in the CPU's
+    /// cache, so a turn would otherwise wait for one cache line after another.
+    fn prefetch(&self) {
+        const CACHE_LINE: usize = 64;
+        const NEAREST_CACHE: i32 = 0;
+        let start = ptr::from_ref(self).cast::<u8>();
+        for offset in (0..size_of::<Self>()).step_by(CACHE_LINE) {
+            prefetch_read_data::<u8, NEAREST_CACHE>(start.wrapping_add(offset));
+        }
     }
 
     /// Lets a group wait behind the others, unless it has work that a client or a peer awaits.
