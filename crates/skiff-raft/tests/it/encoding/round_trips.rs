@@ -229,6 +229,21 @@ fn deliberate_conversions_keep_their_bytes() {
 }
 
 #[test]
+fn names_around_the_limit_of_a_short_string_keep_their_bytes() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Names {
+        #[serde(rename = "")]
+        empty: u8,
+        a_name_of_exactly_thirty_one_ch: u8,
+        a_name_of_exactly_thirty_two_cha: u8,
+    }
+
+    let value =
+        Names { empty: 0, a_name_of_exactly_thirty_one_ch: 1, a_name_of_exactly_thirty_two_cha: 2 };
+    assert_eq!(value.encode().unwrap(), rmp_serde::to_vec_named(&value).unwrap());
+}
+
+#[test]
 fn a_socket_address_keeps_its_scope() {
     preserved("[fe80::1%3]:80".parse::<SocketAddr>().unwrap());
     let unscoped: SocketAddr = "[fe80::1]:80".parse().unwrap();

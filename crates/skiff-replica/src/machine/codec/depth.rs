@@ -106,21 +106,29 @@ pub(super) fn stack_position() -> usize {
 }
 
 /// Runs `work` on this thread, and again on a large stack if the value turns out to be deep.
-#[inline]
+#[inline(always)]
 pub(super) fn with_enough_stack<R: Send>(
     limits: Limits,
     mut work: impl FnMut(Limits) -> Result<R> + Send,
 ) -> Result<R> {
     let may_repeat = limits.place == Place::Caller;
     match work(if may_repeat { Limits::INLINE } else { limits }) {
-        Err(problem) if may_repeat && problem.is_limit() => {
-            // The result goes through a variable, so that all types share the code for the thread.
-            let mut result = Err(problem);
-            on_large_stack(&mut || result = work(limits.with_large_stack()))?;
-            result
-        }
+        Err(problem) if may_repeat && problem.is_limit() => repeat(problem, limits, work),
         result => result,
     }
+}
+
+#[cold]
+#[inline(never)]
+fn repeat<R: Send>(
+    problem: Box<Problem>,
+    limits: Limits,
+    mut work: impl FnMut(Limits) -> Result<R> + Send,
+) -> Result<R> {
+    // The result goes through a variable, so that all types share the code for the thread.
+    let mut result = Err(problem);
+    on_large_stack(&mut || result = work(limits.with_large_stack()))?;
+    result
 }
 
 /// Runs `work` on a temporary thread and waits for it, so nothing runs concurrently. The `stacker`

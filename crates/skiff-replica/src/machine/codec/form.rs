@@ -72,10 +72,8 @@ impl Form {
         self.0 & BYTE_ARRAYS != 0
     }
 
+    /// Prepends the header of an extended form.
     pub(super) fn prepend_header(self, some_counts: &[u8], body: &mut Vec<u8>) {
-        if self == Self::PLAIN {
-            return;
-        }
         let mut header = vec![EXTENDED, self.0];
         if self.has_some_counts() {
             header.extend((some_counts.len() as u64).to_le_bytes());

@@ -21,6 +21,9 @@ use super::{
 /// Fits a small command without reallocation.
 const INITIAL_BYTES: usize = 64;
 const IPV6_OCTETS: usize = 16;
+/// MessagePack's header for a short string. Its low bits hold the length.
+const FIXSTR: u8 = 0xa0;
+const FIXSTR_BYTES_MAX: u8 = 31;
 
 pub(super) struct Written {
     pub(super) bytes: Vec<u8>,
@@ -157,6 +160,18 @@ impl Kind {
     }
 }
 
+/// Like `write_str`, whose choice of a header costs more than copying a short name.
+#[inline]
+fn write_name(to: &mut ByteBuf, name: &str) {
+    match u8::try_from(name.len()) {
+        Ok(length @ ..=FIXSTR_BYTES_MAX) => {
+            to.as_mut_vec().push(FIXSTR | length);
+            to.as_mut_vec().extend_from_slice(name.as_bytes());
+        }
+        _ => _ = put::write_str(to, name),
+    }
+}
+
 /// Whether this is a socket address with a scope ID, which serde writes only in readable mode.
 fn has_scope(text: &str) -> bool {
     text.starts_with('[') && text.parse().is_ok_and(|address: SocketAddrV6| address.scope_id() != 0)
@@ -190,14 +205,18 @@ impl<'a> Writer<'a> {
         }
     }
 
+    #[inline]
     fn uses_form(&self) -> bool {
         (!self.form.has_some_counts() || self.some_counts.iter().any(|count| *count > 0))
             && (!self.form.has_byte_arrays() || self.has_bytes)
     }
 
+    #[inline]
     fn into_written(self) -> Written {
         let mut bytes = self.output.into_bytes();
-        self.form.prepend_header(&self.some_counts, &mut bytes);
+        if self.form != Form::PLAIN {
+            self.form.prepend_header(&self.some_counts, &mut bytes);
+        }
         Written { bytes, is_ambiguous: self.is_ambiguous }
     }
 
@@ -215,6 +234,7 @@ impl<'a> Writer<'a> {
         }
     }
 
+    #[inline(always)]
     fn put<R>(&mut self, step: &str, write: impl FnOnce(&mut ByteBuf) -> R) {
         self.note(step);
         self.open_somes = 0;
@@ -223,9 +243,10 @@ impl<'a> Writer<'a> {
         }
     }
 
+    #[inline]
     fn put_name(&mut self, name: &str) {
         self.note_text(name);
-        self.put(name, |to| put::write_str(to, name));
+        self.put(name, |to| write_name(to, name));
     }
 
     fn put_variant(&mut self, name: &str, variant: &str) {
@@ -260,6 +281,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Descends into a part. The enclosing [`Compound`] resets the depth before its next element.
+    #[inline]
     fn enter(&mut self, step: &str, nesting: Nesting) -> Result<()> {
         self.note(step);
         self.depth = self.depth.inside(nesting);

@@ -79,6 +79,7 @@ impl<'a> Compound<'_, 'a> {
         self.writer
     }
 
+    #[inline]
     fn key(&mut self) -> &mut Writer<'a> {
         self.close_field();
         self.key_start = self.writer.position();
