@@ -1,8 +1,7 @@
 //! The `skiff` program. Its code is a library, so that a fuzz target can call it.
 
-/// A request makes dozens of small allocations, many of which another thread frees. glibc's allocator
-/// spends a fifth of the server's time on them. Transparent huge pages stay off, because they would
-/// add more memory than speed.
+/// A request makes dozens of small allocations, on which glibc's allocator spends about a seventh
+/// of the server's time. Transparent huge pages stay off, because they add more memory than speed.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -98,7 +98,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Encoded for T {
     fn encode(&self) -> Result<Bytes, Malformed> {
         // Encoding runs `Deserialize` too, whose panic must not stop the node that responds.
         let bytes = catch(|| codec::encode(self).map_err(MachineError::new));
-        // With spare capacity, `Bytes` would allocate a header, and the log would keep that capacity.
+        // Spare capacity would cost `Bytes` a further allocation, and stay in the log's cache.
         Ok(bytes.map_err(Malformed::new)?.into_boxed_slice().into())
     }
 
