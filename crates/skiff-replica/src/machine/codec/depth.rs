@@ -106,6 +106,7 @@ pub(super) fn stack_position() -> usize {
 }
 
 /// Runs `work` on this thread, and again on a large stack if the value turns out to be deep.
+// Inlining makes the limits constants, which saves a small command a copy of them and of its result.
 #[inline(always)]
 pub(super) fn with_enough_stack<R: Send>(
     limits: Limits,
@@ -118,6 +119,7 @@ pub(super) fn with_enough_stack<R: Send>(
     }
 }
 
+/// The second attempt. It is a separate function, so that `work` has one call on the common path.
 #[cold]
 #[inline(never)]
 fn repeat<R: Send>(

@@ -234,6 +234,7 @@ impl<'a> Writer<'a> {
         }
     }
 
+    // This runs for every value, and the call would cost more than most writes.
     #[inline(always)]
     fn put<R>(&mut self, step: &str, write: impl FnOnce(&mut ByteBuf) -> R) {
         self.note(step);
