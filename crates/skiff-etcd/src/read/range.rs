@@ -76,6 +76,7 @@ impl<'a> Reader<'a> {
             }
             count += 1;
             if passes_filters(request, record) {
+                record.prefetch();
                 records.push(record);
             }
         }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Borrow, cmp::Ordering, fmt, sync::Arc};
 
+use branches::prefetch_read_data;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -104,6 +105,13 @@ impl Record {
 
     pub(crate) fn cost(&self) -> u64 {
         Self::cost_of(self.0.len() - HEADER)
+    }
+
+    /// Requests the cache line with the reference count, which a comparison of keys does not read.
+    /// [`Self::to_message`] raises the count atomically, so its cache misses cannot overlap.
+    pub(crate) fn prefetch(&self) {
+        const NEAREST_CACHE: i32 = 0;
+        prefetch_read_data::<u8, NEAREST_CACHE>(self.0.as_ptr());
     }
 
     /// The record as a message that shares its memory.
