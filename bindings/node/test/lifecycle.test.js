@@ -59,7 +59,7 @@ test('a lone node whose directory is deleted refuses writes, and serves reads an
   const [error] = await heard(node, 'error');
   assert.strictEqual(error.code, 'ESTORE');
   assert(error.message.includes(node.options.dataDir), error.message);
-  await assert.rejects(node.command(1), { code: 'ENOSPC', outcome: 'not applied', message: /deleted/ });
+  await assert.rejects(node.command(1), { code: 'EUNWRITABLE', outcome: 'not applied', message: /deleted/ });
   assert.strictEqual(await node.read(counter.snapshot), 1);
   const options = { dataDir: directory(), ...machine(0) };
   await Node.restore(await backup(node), options);

@@ -13,7 +13,6 @@ use tokio::{
     sync::SetOnce,
     time::{Instant, sleep, timeout},
 };
-use tonic::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{User, call_metrics::described_counter, roster::Roster};
@@ -283,12 +282,6 @@ impl Backend {
                 Err(busy @ CommandError::Busy { .. }) => {
                     *lock(&self.overloaded_at) = Some(Instant::now());
                     return Err(busy.into());
-                }
-                // A node whose files are gone refuses writes as if its disk were full.
-                Err(CommandError::Full { reason })
-                    if self.node.status().await.unready.is_some() =>
-                {
-                    return Err(Error::other(Code::Unavailable, format_args!("skiff: {reason}")));
                 }
                 result => return Ok(result?),
             }

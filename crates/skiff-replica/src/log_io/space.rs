@@ -107,9 +107,8 @@ impl From<WriteRefusal> for Refused {
     fn from(WriteRefusal { cause, reason }: WriteRefusal) -> Self {
         use RefusalCause::{FilesGone, NoDescriptors, NoSpace, OtherMember, StoreBusy};
         match cause {
-            // `ENOSPC` is also the documented code for a deleted directory.
-            NoSpace | FilesGone => Self::Full { reason },
-            NoDescriptors | StoreBusy | OtherMember => Self::unwritable(reason),
+            NoSpace => Self::Full { reason },
+            FilesGone | NoDescriptors | StoreBusy | OtherMember => Self::unwritable(reason),
         }
     }
 }
@@ -528,6 +527,14 @@ mod tests {
         assert!(needs_checkpoint(200, 190));
         assert!(!needs_checkpoint(200, 210), "the cache does not fit");
         assert!(!needs_checkpoint(90, 80), "the disk is full without the cache too");
+    }
+
+    #[test]
+    fn deleted_files_are_not_a_lack_of_space() {
+        let mut space = Space::default();
+        space.set_detached(Some("the directory was deleted".to_owned()));
+        let refused = Refused::from(space.refusal(1).unwrap());
+        assert_eq!(crate::CommandError::from(refused).code(), "EUNWRITABLE");
     }
 
     #[test]
