@@ -188,7 +188,7 @@ Example:
     /// List or change the members of a running cluster
     #[command(after_help = "\
 A new node must already be running, with an empty directory, at the address that is added:
-  skiff serve --listen 127.0.0.1:7004 --data-dir n4 --wait
+  skiff serve --listen 127.0.0.1:7004 --data-dir n4 --no-bootstrap
   skiff member add 127.0.0.1:7004
 
 A node that a member has in its own --peers joins by itself, unless admission is by invitation only.

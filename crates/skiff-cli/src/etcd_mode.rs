@@ -73,7 +73,7 @@ Usage: etcd [FLAGS]
 
   --check-config  Print the resulting options of `skiff serve`, and exit
   --rejoin        If this member was removed or has diverged, rejoin as a new node
-  --wait          The same as --initial-cluster-state existing
+  --no-bootstrap  The same as --initial-cluster-state existing
   --version       Print the version
   -h, --help      Print this help
 
@@ -120,7 +120,7 @@ async fn load(mut input: Input) -> Result<(Flags, EtcdMode), Failure> {
         bitnami::check_listeners(&mut input);
     }
     if input.waits {
-        let state = Value::new("existing", Source::Flag("wait".to_owned()));
+        let state = Value::new("existing", Source::Flag("no-bootstrap".to_owned()));
         input.values.insert("initial-cluster-state", state);
     }
     input.is_dual_stack = is_dual_stack();

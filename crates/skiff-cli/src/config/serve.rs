@@ -114,7 +114,7 @@ pub(crate) struct Serve {
     /// Never create a cluster; recommended in service files.
     ///
     /// The node creates no cluster, alone or with the peers. With an empty directory, it waits for
-    /// the existing cluster.
+    /// the existing cluster, or for `skiff member add`.
     #[arg(long, conflicts_with_all = ["bootstrap", "dev"])]
     #[arg(help_heading = CLUSTER)]
     pub(crate) no_bootstrap: bool,
@@ -133,10 +133,6 @@ pub(crate) struct Serve {
     /// Run a single in-memory node, for development
     #[arg(long, help_heading = NODE)]
     pub(crate) dev: bool,
-    /// Wait to be added to a cluster by `skiff member add`
-    #[arg(long, conflicts_with_all = ["peers", "bootstrap", "dev"])]
-    #[arg(help_heading = CLUSTER)]
-    pub(crate) wait: bool,
     /// Join as a learner, which replicates the log but does not vote.
     ///
     /// A node that is already a member keeps its role; see `skiff member demote`.

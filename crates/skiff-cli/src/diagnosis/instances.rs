@@ -70,7 +70,7 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
         retire_instance(
             survey,
             "choose one instance. Stop the other nodes and keep their data directories, which may \
-             hold the only copy of some writes. Start each on a new directory with --wait, then run",
+             hold the only copy of some writes. Start each on a new directory with --no-bootstrap, then run",
             format!("skiff member {command} {}", survey.flags),
         ),
     ))

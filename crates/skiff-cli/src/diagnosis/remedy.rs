@@ -55,7 +55,7 @@ impl Survey {
     /// The flag or the builder's method for a setting.
     pub(super) const fn setting(&self, setting: Setting) -> &'static str {
         match (setting, self.group) {
-            (Setting::Wait, None) => "--wait",
+            (Setting::Wait, None) => "--no-bootstrap",
             (Setting::Wait, Some(_)) => "`forbid_bootstrap()`",
             (Setting::Rejoin, None) => "--rejoin",
             (Setting::Rejoin, Some(_)) => "`rejoin()`",

@@ -39,7 +39,7 @@ pub(super) fn parse(words: &[OsString]) -> Result<Request, Failure> {
             "version" => wants_version = value.boolean()?,
             "check-config" => input.is_check = value.boolean()?,
             "rejoin" => input.rejoins = value.boolean()?,
-            "wait" => input.waits = value.boolean()?,
+            "no-bootstrap" => input.waits = value.boolean()?,
             _ => {
                 let flag = table::find(name).ok_or_else(|| unknown(name))?;
                 if flag.is_boolean {

@@ -15,7 +15,7 @@ pub(super) struct Input {
     pub(super) is_check: bool,
     /// Whether Skiff's own `--rejoin` was given, which the node's advice may ask for.
     pub(super) rejoins: bool,
-    /// Likewise for `--wait`.
+    /// Likewise for `--no-bootstrap`.
     pub(super) waits: bool,
     /// Whether a listener on `[::]` accepts both IPv4 and IPv6 on this host.
     pub(super) is_dual_stack: bool,

@@ -77,7 +77,7 @@ fn a_write_succeeds_through_a_follower_whose_leader_the_client_cannot_reach() {
     let mut cluster = Cluster::of(2);
     // Nothing listens at the leader's advertised address, but the leader dials the learner.
     cluster.serve(0, &["--bootstrap", "--advertise", &free_address()]);
-    cluster.serve(1, &["--wait"]);
+    cluster.serve(1, &["--no-bootstrap"]);
     let learner = cluster.address(1);
     Cluster::ok_at(cluster.address(0), &["member", "add", "--learner", learner]);
     Cluster::ok_at(learner, &["put", "k", "v"]);
@@ -98,7 +98,7 @@ fn a_request_that_cannot_be_forwarded_names_the_leaders_address_and_a_remedy() {
     let mut cluster = Cluster::of(2);
     let advertised = free_address();
     cluster.serve(0, &["--bootstrap", "--advertise", &advertised]);
-    cluster.serve(1, &["--wait"]);
+    cluster.serve(1, &["--no-bootstrap"]);
     let learner = cluster.address(1);
     Cluster::ok_at(cluster.address(0), &["member", "add", "--learner", learner]);
     let cause = format!("its address {advertised} is unreachable from here; add an address");

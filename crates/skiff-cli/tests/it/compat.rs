@@ -95,7 +95,12 @@ fn flags_metrics_and_status_fields_are_kept() {
     assert!(released.lines().any(|line| line == "skiff serve --engine value redb"));
     let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
     // The changelog gives the successor of each.
-    let removed = ["skiff serve --on-lost-data value mend", "skiff sim --named-fields switch"];
+    let removed = [
+        "skiff serve --on-lost-data value mend",
+        "skiff serve --wait env SKIFF_WAIT",
+        "skiff serve --wait switch",
+        "skiff sim --named-fields switch",
+    ];
     assert_eq!(missing, removed, "removed or changed since {release}");
 }
 

@@ -256,7 +256,7 @@ fn non_configuration_file_is_rejected() {
 
 #[test]
 fn conflicts_and_requirements_hold_across_sources() {
-    let setup = Setup::new("data-dir = 'd'\nbootstrap = true\nwait = false\npeers = []");
+    let setup = Setup::new("data-dir = 'd'\nbootstrap = true\ndev = false\npeers = []");
     succeeded(&setup.check(&[("SKIFF_DEV", "false"), ("SKIFF_PEERS", " ")], &[]));
     succeeded(&setup.check(&[("SKIFF_BOOTSTRAP", "0")], &["--no-bootstrap"]));
     assert_refused(

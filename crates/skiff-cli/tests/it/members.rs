@@ -31,7 +31,7 @@ fn bootstrapped() -> Cluster {
 /// Starts another node, which waits to be invited.
 fn waiting(nodes: &mut Cluster) -> (usize, String) {
     let node = nodes.add();
-    nodes.serve(node, &["--wait"]);
+    nodes.serve(node, &["--no-bootstrap"]);
     nodes.server(node).wait_for_line("listens on");
     (node, nodes.addresses[node].clone())
 }

@@ -179,7 +179,7 @@ fn unusable_files_are_refused_before_anything_is_written() {
         site.fails(&format!("status {options}"), 2, cause);
     }
     let check = format!(
-        "serve --check-config --wait --data-dir d --listen 0.0.0.0:1 {}",
+        "serve --check-config --no-bootstrap --data-dir d --listen 0.0.0.0:1 {}",
         files("elsewhere")
     );
     let printed = site.ok(&format!("{check} --advertise a.etcd.test:1"));

@@ -80,9 +80,15 @@ enum State {
     Refused,
 }
 
-fn expected(row: Row, node: usize) -> State {
+fn expected(interface: Interface, row: Row, node: usize) -> State {
     let options = row.options_of(node);
     if !options.directory || (options.bootstrap && options.forbid_bootstrap) {
+        return State::Refused;
+    }
+    let is_empty = !matches!(row.directories, Directories::Used { wiped } if node >= wiped);
+    let has_intent = options.peers || options.bootstrap || options.init || options.forbid_bootstrap;
+    // The server takes such a directory for a volume that is not mounted.
+    if matches!(interface, Interface::Server) && is_empty && !has_intent {
         return State::Refused;
     }
     let creates_alone = options.init || (options.bootstrap && !options.peers);
@@ -253,11 +259,7 @@ impl Site<'_> {
                 Running::Library(self.runtime.block_on(self.builder(node, options).start()).ok())
             }
             Interface::Server => {
-                let mut flags = self.flags(node, options);
-                // The server wants the intent of a node without any other option spelled out.
-                if !options.peers && !options.bootstrap {
-                    flags.push("--wait".to_owned());
-                }
+                let flags = self.flags(node, options);
                 let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
                 Running::Process(Server::start(&flags))
             }
@@ -317,7 +319,7 @@ impl Site<'_> {
     fn reach_all(&self, row: Row, nodes: &mut [Running]) -> Result<BTreeSet<String>, String> {
         let mut instances = BTreeSet::new();
         for (node, running) in nodes.iter_mut().enumerate() {
-            instances.extend(self.reach(node, running, expected(row, node))?);
+            instances.extend(self.reach(node, running, expected(self.interface, row, node))?);
         }
         Ok(instances)
     }
@@ -342,7 +344,7 @@ impl Site<'_> {
             nodes.push(self.start(node, options));
         }
         let mut instances = self.reach_all(row, &mut nodes)?;
-        if (0..3).any(|node| expected(row, node) != State::Refused) {
+        if (0..3).any(|node| expected(self.interface, row, node) != State::Refused) {
             thread::sleep(STABLE_FOR);
             instances.extend(self.reach_all(row, &mut nodes)?);
         }

@@ -248,7 +248,7 @@ impl Cluster {
         if node < self.founders {
             command.args(["--peers", &self.founders().join(",")]);
         } else {
-            command.arg("--wait");
+            command.arg("--no-bootstrap");
         }
         if let Some(clocks) = &self.clocks {
             clocks.give(node, &mut command);

@@ -258,14 +258,14 @@ pub(super) fn describe_storage(args: &Serve) -> Result<String, Failure> {
     let alone = args.peers().is_none();
     // An empty directory may be a volume that is not mounted, so creating a cluster in it needs an
     // explicit request.
-    if alone && !args.bootstrap && !args.wait && !args.no_bootstrap && is_empty(dir) {
+    if alone && !args.bootstrap && !args.no_bootstrap && is_empty(dir) {
         let etcd = if args.etcd.etcd.is_some() { " --etcd" } else { "" };
         return Err(Failure::usage(format!(
             "{} is empty and no peers are given, so this node cannot form a cluster. If it had \
              data, check that its volume is mounted. Otherwise:\n  \
              list the cluster's nodes:     --peers 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n  \
              create a single-node cluster: `skiff init{etcd}` once, or --bootstrap\n  \
-             wait to be added to one:      --wait\n  \
+             wait to be added to one:      --no-bootstrap\n  \
              or keep all data in memory:   --dev, without --data-dir",
             dir.display()
         )));

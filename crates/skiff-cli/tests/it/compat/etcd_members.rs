@@ -72,7 +72,7 @@ fn write_fixture() {
     let mut a = spawn(&root, "a", &addresses[0], &["--bootstrap"]);
     a.wait_until_serving();
     let added = add(&a, &addresses[1], false);
-    let mut b = spawn(&root, "b", &addresses[1], &["--wait"]);
+    let mut b = spawn(&root, "b", &addresses[1], &["--no-bootstrap"]);
     eventually("`b` to be a voter", || {
         let voter = json!({ "ID": added["ID"], "name": "b" });
         such_that(members(&a), |members| members.contains(&voter))

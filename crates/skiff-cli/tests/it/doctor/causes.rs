@@ -43,7 +43,7 @@ fn an_addition_that_times_out_names_the_voter_that_is_down() {
     let mut cluster = Cluster::bootstrapped();
     cluster.kill(2);
     let new = cluster.add();
-    cluster.serve(new, &["--wait"]);
+    cluster.serve(new, &["--no-bootstrap"]);
     let add =
         ["member", "add", cluster.address(new), "--nodes", cluster.address(0), "--timeout", "2s"];
     eventually("the reason", || {
@@ -62,7 +62,7 @@ fn a_slow_addition_shows_its_progress() {
         cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
     }
     cluster.ok(&["snapshot", "take"]);
-    cluster.serve(1, &["--wait"]);
+    cluster.serve(1, &["--no-bootstrap"]);
     let add = ["member", "add", cluster.address(1), "--timeout=60s", "--nodes", cluster.address(0)];
     let mut adding = crate::common::Server::spawn(crate::common::command(&add));
     adding.wait_for_line("waiting: `n1` has received");
@@ -84,7 +84,7 @@ fn a_new_members_snapshot_is_a_note_and_no_finding() {
         cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
     }
     cluster.ok(&["snapshot", "take"]);
-    cluster.serve(1, &["--wait"]);
+    cluster.serve(1, &["--no-bootstrap"]);
     let add = ["member", "add", cluster.address(1), "--timeout=5m", "--nodes", cluster.address(0)];
     let mut adding = crate::common::Server::spawn(crate::common::command(&add));
     adding.wait_for_line("waiting: `n1` has received");

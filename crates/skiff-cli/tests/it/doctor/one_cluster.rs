@@ -59,7 +59,7 @@ fn restoring_on_every_member_leaves_none_ready_until_one_is_chosen() {
     for node in [1, 2] {
         cluster.kill(node);
         fs::remove_dir_all(cluster.dir(node)).unwrap();
-        cluster.serve(node, &["--wait"]);
+        cluster.serve(node, &["--no-bootstrap"]);
         let command = finding.command.replace("ADDRESS", cluster.address(node)) + " --timeout 30s";
         run(&command.split(' ').skip(1).collect::<Vec<_>>());
     }
@@ -120,7 +120,7 @@ fn restores_that_have_each_grown_find_each_other_as_peers() {
         let member = ["--id", &name(restored), "--listen", &address, "--data-dir", path(&dir)];
         run(&[&["restore", path(&original.dir(3))], &member[..]].concat());
         cluster.serve(restored, &["--no-bootstrap"]);
-        cluster.serve(added, &["--wait"]);
+        cluster.serve(added, &["--no-bootstrap"]);
         Cluster::ok_at(&address, &["member", "add", cluster.address(added)]);
     }
     cluster.kill_at_once(&[0, 1, 2, 3]);

@@ -222,7 +222,7 @@ fn a_member_is_added_before_its_start_without_the_token_and_exits_when_it_is_rem
 #[test]
 fn a_restart_corrects_the_token_and_the_name_of_a_node_that_has_only_waited() {
     let site = Site::new();
-    let wrong = "--data-dir d --name wrong --initial-cluster-token wrong --wait";
+    let wrong = "--data-dir d --name wrong --initial-cluster-token wrong --no-bootstrap";
     spawn(&site, wrong).wait_for_line("waiting: ");
     let mut server = spawn(&site, "--data-dir d --name a --initial-cluster-token t");
     server.wait_for_line("node `a` of cluster `t`");

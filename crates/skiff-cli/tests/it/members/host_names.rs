@@ -80,7 +80,7 @@ impl Network {
 
     fn spawn(&self, name: &str, address: &str) -> Server {
         let dir = self.directory.path().join(name);
-        let mode = if name == "a" { "--bootstrap" } else { "--wait" };
+        let mode = if name == "a" { "--bootstrap" } else { "--no-bootstrap" };
         let args = ["serve", "--id", name, "--listen", address, "--data-dir", path(&dir), mode];
         let timeouts = ["--max-election-timeout-ms", crate::common::SHORT_TIMEOUT_MS];
         Server::spawn(self.command(&[&args[..], &timeouts].concat()))
