@@ -54,6 +54,8 @@ pub(crate) struct Nodes {
     pub(crate) peer_files: PeerFileArgs,
     pub(crate) group: Option<u64>,
     pub(crate) timeout: Duration,
+    /// Whether `timeout` is the user's, and not the default.
+    pub(crate) has_timeout: bool,
     /// The file that supplied the defaults, if a printed command can read it again.
     config: Option<ConfigOption>,
 }
@@ -102,6 +104,7 @@ impl FromArgMatches for Nodes {
             peer_files,
             group,
             timeout,
+            has_timeout: is_flag("timeout"),
         })
     }
 

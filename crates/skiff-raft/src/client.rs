@@ -34,7 +34,7 @@ use self::{
     sessions::CommandRoute,
 };
 use crate::{
-    IntoCommand,
+    IntoCommand, Options,
     clock::FOREVER,
     error::StartError,
     key::keyed,
@@ -59,6 +59,8 @@ pub struct Client<M> {
     choice: Option<Arc<groups::Choice>>,
     groups: Arc<groups::Groups>,
     timeout: Duration,
+    /// Replaces `timeout` for membership changes, which wait until a new member has caught up.
+    change_timeout: Duration,
     /// The session pool, if commands use sessions.
     sessions: Option<Arc<Pool>>,
     machine: PhantomData<fn() -> M>,
@@ -146,10 +148,17 @@ impl<M> Client<M> {
     ) -> Result<Self, StartError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let cluster = Cluster::new(Arc::new(transport), cluster.into(), addresses)?;
-        let timeout = Duration::from_secs(3);
         let cluster = Arc::new(cluster);
         let groups = groups::Groups::new(Arc::clone(&cluster));
-        Ok(Self { cluster, choice: None, groups, sessions: None, timeout, machine: PhantomData })
+        Ok(Self {
+            cluster,
+            choice: None,
+            groups,
+            sessions: None,
+            timeout: Duration::from_secs(3),
+            change_timeout: Options::default().change_timeout,
+            machine: PhantomData,
+        })
     }
 
     /// Sends commands in sessions that expire after this idle time. Each command has exclusive use
@@ -169,11 +178,12 @@ impl<M> Client<M> {
         }
     }
 
-    /// Sets the timeout for each request. Default: 3 s. It is capped at thirty years, so
-    /// `Duration::MAX` effectively disables it.
+    /// Sets the timeout for each request. Default: 3 s, and 30 s for a membership change. It is
+    /// capped at thirty years, so `Duration::MAX` effectively disables it.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(FOREVER);
+        self.change_timeout = self.timeout;
         self
     }
 }

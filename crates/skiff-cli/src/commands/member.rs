@@ -20,6 +20,8 @@ use crate::{
 
 /// How long to wait for a status that is only needed for a note.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The leader has begun the change, and may still complete it.
+const UNFINISHED: ChangeError = ChangeError::Timeout { begun: true };
 
 #[derive(Args, Debug)]
 pub(crate) struct Member {
@@ -36,16 +38,19 @@ Example:
     List(MemberList),
     /// Add a new, empty node by its address
     #[command(after_help = "\
+Without --timeout, waits until the node has joined, or has made no progress for 30 s.
+
 Example:
   skiff member add 127.0.0.1:7004")]
     Add(MemberAdd),
     /// Promote a learner to a voter, once it has caught up
     #[command(after_help = "\
-Succeeds if the member is a voter already. If the timeout expires first (exit code 4), the leader
-still completes the promotion; `skiff member demote NAME` cancels it.
+Succeeds if the member is a voter already. Without --timeout, waits until the learner has made no
+progress for 30 s. After a timeout (exit code 4), the leader still completes the promotion;
+`skiff member demote NAME` cancels it.
 
 Example:
-  skiff member promote n4 --timeout 1m")]
+  skiff member promote n4")]
     Promote(RoleChange),
     /// Demote a voter to a learner, which replicates the log but does not vote
     #[command(after_help = "\
@@ -62,6 +67,8 @@ Example:
     Remove(MemberRemove),
     /// Replace a member with a new, empty node in one step
     #[command(after_help = "\
+Without --timeout, waits until the node has joined, or has made no progress for 30 s.
+
 Example:
   skiff member replace n3 127.0.0.1:7005")]
     Replace(MemberReplace),
@@ -133,7 +140,7 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
         false => (MemberChange::AddVoter { address: address.to_string() }, "voter"),
     };
     let client = nodes.client()?;
-    complete(&client, &nodes, client.change(change)).await?;
+    catch_up(&client, &nodes, || client.change(change.clone())).await?;
     output::line(format_args!("the node at {address} is now a {role}"));
     note_unstored_host_name(client, &address).await;
     Ok(())
@@ -141,7 +148,7 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
 
 async fn promote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
     let client = nodes.client()?;
-    complete(&client, &nodes, client.promote(&name)).await?;
+    catch_up(&client, &nodes, || client.promote(&name)).await?;
     print_role(&name, "voter", json)
 }
 
@@ -172,7 +179,7 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
     let before = client.clone().with_timeout(STATUS_TIMEOUT).status(address.as_str()).await;
-    complete(&client, &nodes, client.change(change)).await?;
+    catch_up(&client, &nodes, || client.change(change.clone())).await?;
     // This may be a repetition. But an operator who gave the old address by mistake must not
     // believe that the old node can be retired.
     let is_unchanged = |status: Status| {
@@ -224,6 +231,33 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
     }
 }
 
+/// Completes a change that waits for a new member, which can take any time. Without `--timeout`, the
+/// idempotent request is repeated until [`progress::show`] finds that the member has stalled.
+async fn catch_up<F: Future<Output = Result<(), ChangeError>>>(
+    client: &Client<Kv>,
+    nodes: &Nodes,
+    request: impl Fn() -> F,
+) -> Result<(), Failure> {
+    let repeated = async {
+        let first = request().await;
+        if nodes.has_timeout || !matches!(first, Err(UNFINISHED)) {
+            return first;
+        }
+        loop {
+            match request().await {
+                Ok(()) => return Ok(()),
+                // The first request has begun the change, whatever became of this one.
+                Err(ChangeError::Timeout { .. }) => {}
+                Err(error) => {
+                    output::note(escaped(&error.to_string()));
+                    return Err(UNFINISHED);
+                }
+            }
+        }
+    };
+    complete(client, nodes, repeated).await
+}
+
 /// Waits for a change, and shows its progress. If the leader does not complete it in time, the
 /// error includes what the leader is waiting for.
 async fn complete(
@@ -233,11 +267,11 @@ async fn complete(
 ) -> Result<(), Failure> {
     let result = tokio::select! {
         result = change => result,
-        never = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => match never {},
+        () = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => Err(UNFINISHED),
     };
     let Err(error) = result else { return Ok(()) };
     let failure = change_error(nodes, &error);
-    if !matches!(error, ChangeError::Timeout { begun: true }) {
+    if !matches!(error, UNFINISHED) {
         return Err(failure);
     }
     // Only the leader knows the reasons, and it need not be among the given addresses.
@@ -256,7 +290,7 @@ fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
         _ if error.outcome() != Outcome::NotApplied => Failure::new(
             Exit::Unknown,
             format!(
-                "{}. Repeat the command with a longer --timeout to follow its progress, or \
+                "{}. Repeat the command to follow its progress, or \
                  check `skiff member list {flags}`",
                 escaped(&error.to_string())
             ),

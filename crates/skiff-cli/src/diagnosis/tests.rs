@@ -52,7 +52,9 @@ fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     let flags = "--nodes a:1 --group 7".to_owned();
     let of_group = diagnose(&Survey { flags, group: Some(7), ..survey });
     for finding in &of_group {
-        assert!(!finding.remedy.contains("--no-bootstrap") && !finding.command.contains("skiff serve"));
+        assert!(
+            !finding.remedy.contains("--no-bootstrap") && !finding.command.contains("skiff serve")
+        );
     }
     for command in findings
         .iter()

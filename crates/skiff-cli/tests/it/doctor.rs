@@ -90,7 +90,8 @@ fn failures_use_up_the_fault_tolerance_and_then_the_quorum() {
     // The printed command repairs the cluster.
     let dir = cluster.dir(3);
     let new = free_address();
-    let replacement = Server::start(&["--no-bootstrap", "--listen", &new, "--data-dir", path(&dir)]);
+    let replacement =
+        Server::start(&["--no-bootstrap", "--listen", &new, "--data-dir", path(&dir)]);
     let command = finding.command.replace("NEW_ADDRESS", &new) + " --timeout 30s";
     run(&command.split(' ').skip(1).collect::<Vec<_>>());
     healthy(&flags);

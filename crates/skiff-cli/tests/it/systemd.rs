@@ -43,8 +43,9 @@ fn a_node_without_a_quorum_reports_its_start_and_its_shutdown() {
     let by_name = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     let ports = [site.address.clone(), free_address(), free_address()];
     let [listen, metrics, etcd] = &ports;
-    let line =
-        format!("serve --data-dir d --no-bootstrap --listen {listen} --metrics {metrics} --etcd {etcd}");
+    let line = format!(
+        "serve --data-dir d --no-bootstrap --listen {listen} --metrics {metrics} --etcd {etcd}"
+    );
     let path = site.path("notify").display().to_string();
     for (manager, socket) in [(by_path, path), (by_name, format!("@{name}"))] {
         let mut server = Server::spawn(notifying(&site, &socket, &line));

@@ -64,7 +64,7 @@ impl<M> Client<M> {
     ///
     /// If the change is rejected or does not complete in time.
     pub async fn change(&self, change: MemberChange) -> Result<(), ChangeError> {
-        self.change_within(change, self.timeout).await
+        self.change_within(change, self.change_timeout).await
     }
 
     /// Invites a new node as a learner, like [`Node::add_learner`](crate::Node::add_learner).
@@ -116,7 +116,7 @@ impl<M> Client<M> {
     pub async fn promote(&self, name: impl Into<String>) -> Result<(), ChangeError> {
         let name = name.into();
         let status = |timeout| self.leader_status(timeout);
-        match Status::prepare_promotion(&name, self.timeout, status).await? {
+        match Status::prepare_promotion(&name, self.change_timeout, status).await? {
             Some((change, timeout)) => self.change_within(change, timeout).await,
             None => Ok(()),
         }

@@ -161,6 +161,7 @@ impl<M> Client<M> {
             choice: None,
             groups: Arc::clone(&self.groups),
             timeout: self.timeout,
+            change_timeout: self.change_timeout,
             sessions: None,
             machine: PhantomData,
         }

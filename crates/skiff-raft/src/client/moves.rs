@@ -152,7 +152,7 @@ impl<M> Client<M> {
     /// If it has lost its disk, the new host may have its name and address.
     ///
     /// The groups keep serving, and 32 move at a time. Each may take the client's
-    /// [timeout](Self::with_timeout), so raise that. `progress` is called once the groups are known,
+    /// [timeout](Self::with_timeout) for changes. `progress` is called once the groups are known,
     /// and after each group. After an error or an interruption, repeat the call to resume.
     ///
     /// The call examines the hosts at the client's addresses, and all hosts that share a group with
@@ -196,7 +196,7 @@ impl<'a> Plan<'a> {
             let source = self.running_source(&survey, &targets);
             mark_hosts(&survey.client, source, &targets).await;
 
-            let mover = &Mover::new(&survey, self.source, &targets, client.timeout);
+            let mover = &Mover::new(&survey, self.source, &targets, client.change_timeout);
             let groups = mover.remaining_groups();
             let attempted: BTreeSet<_> = groups.iter().copied().collect();
             let mut progress = MoveProgress {

@@ -101,7 +101,13 @@ fn the_ipv6_wildcard_becomes_that_of_ipv4_on_a_kernel_without_ipv6() {
     let mut strace = Command::new("strace");
     strace.arg("-o").arg(dir.path().join("trace"));
     strace.args(["-e", "trace=socket", "-e", "inject=socket:error=EAFNOSUPPORT:when=1", SKIFF]);
-    strace.args(["serve", "--check-config", "--no-bootstrap", "--insecure", "--advertise=127.0.0.1:7001"]);
+    strace.args([
+        "serve",
+        "--check-config",
+        "--no-bootstrap",
+        "--insecure",
+        "--advertise=127.0.0.1:7001",
+    ]);
     strace.args(["--listen=[::]:7001", "--metrics=[::]:9464", "--etcd=127.0.0.1:2380,[::]:2379"]);
     strace.arg("--data-dir").arg(dir.path().join("d"));
     assert_contains(

@@ -69,6 +69,22 @@ fn a_slow_addition_shows_its_progress() {
 }
 
 #[test]
+fn an_addition_without_a_timeout_waits_for_a_slow_transfer() {
+    let mut cluster = Cluster::of(2);
+    // The transfer takes twice the default timeout of a request.
+    cluster.serve(0, &["--bootstrap", "--log-keep=0,0B", "--snapshot-rate=64KiB"]);
+    for key in 0..14 {
+        cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
+    }
+    cluster.ok(&["snapshot", "take"]);
+    cluster.serve(1, &["--no-bootstrap"]);
+    let added = skiff(&["member", "add", cluster.address(1), "--nodes", cluster.address(0)]);
+    let text = output_text(&added);
+    assert!(added.status.success() && text.contains("is now a voter"), "{text}");
+    assert!(text.contains("waiting: `n1` has received"), "{text}");
+}
+
+#[test]
 fn replacing_a_running_member_with_itself_says_that_nothing_changed() {
     let cluster = Cluster::bootstrapped();
     let text = cluster.ok(&["member", "replace", "n2", cluster.address(2)]);
