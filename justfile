@@ -89,11 +89,11 @@ release *platforms:
 release-test:
     .ci/tools release-test test-programs etcd-clients containers
     release/test
-    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-[0-9]*-"$(uname -m)".oci.tar
-    compat/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-etcd-*-"$(uname -m)".oci.tar --only etcd-image
-    compat/platforms/tools linux-x64-musl linux-arm64-gnu linux-arm64-musl win32-x64
-    compat/platforms/run linux-arm64-gnu win32-x64 --dist "${CARGO_TARGET_DIR:-target}/dist"
-    compat/platforms/run linux-x64-musl linux-arm64-musl --dist "${CARGO_TARGET_DIR:-target}/dist"
+    system-tests/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-[0-9]*-"$(uname -m)".oci.tar
+    system-tests/containers/run "${CARGO_TARGET_DIR:-target}"/dist/skiff-etcd-*-"$(uname -m)".oci.tar --only etcd-image
+    system-tests/platforms/tools linux-x64-musl linux-arm64-gnu linux-arm64-musl win32-x64
+    system-tests/platforms/run linux-arm64-gnu win32-x64 --dist "${CARGO_TARGET_DIR:-target}/dist"
+    system-tests/platforms/run linux-x64-musl linux-arm64-musl --dist "${CARGO_TARGET_DIR:-target}/dist"
 
 # print the licence notices to ship with the `skiff` binary (needs Node.js)
 notices:
