@@ -32,7 +32,6 @@ mod sessions;
 mod settings;
 mod sleep;
 mod snapshot;
-mod start;
 mod status;
 mod stored;
 mod taken_snapshot;
@@ -88,10 +87,10 @@ pub use skiff_storage as storage;
 pub use skiff_storage::{InstanceId, Standing};
 pub use skiff_transport as transport;
 pub use skiff_transport::{Consistency, MemberChange, SessionAsk};
-pub use start::Start;
 pub use status::{
     Conflict, HeldLog, PeerProgress, PeerStatus, RefusalCause, ShortTimeouts, State, Status,
     TimeoutEvidence, TrailsBy, TransferStatus, Waiting,
 };
+pub use stored::Start;
 pub use taken_snapshot::TakenSnapshot;
 pub use types::{Chunk, LinkId, MachineError, MachineErrorKind, Malformed, is_remote};

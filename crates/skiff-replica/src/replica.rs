@@ -65,8 +65,8 @@ use crate::{
     settings::Settings,
     sleep::Sleep,
     snapshot::Snapshots,
-    start::Start,
     status::{PeerStatus, ShortTimeouts, Status},
+    stored::Start,
 };
 
 /// A complete node without I/O: the Raft core plus bootstrap, snapshots, repair and routing.
