@@ -6,6 +6,7 @@ mod address;
 mod cluster;
 mod environment;
 mod example;
+mod generated;
 mod open_files;
 #[cfg(feature = "pki")]
 pub mod pki;
@@ -18,6 +19,7 @@ pub use self::{
     cluster::{Cluster, name},
     environment::{print_line, rng, skip},
     example::example,
+    generated::assert_generated,
     open_files::raise_open_file_limit,
     process::{
         Program, SHORT_TIMEOUT_MS, Server, TIMEOUT_VARIABLE, end_of, finish, output_text, path,

@@ -1,11 +1,10 @@
 //! Generates the tables at the end of the manual's page. `UPDATE_GOLDENFILES=1` rewrites them.
 
-use std::{collections::BTreeSet, env, fs};
+use std::collections::BTreeSet;
+
+use skiff_test_support::assert_generated;
 
 use crate::etcd_mode::table::{self, Class, Harmless, TABLE};
-
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/etcd-command-line.md");
-const MARKER: &str = "<!-- The rest is generated from crates/skiff-cli/src/etcd_mode/table.rs. -->";
 
 fn accepted(harmless: Harmless) -> String {
     match harmless {
@@ -41,14 +40,8 @@ fn tables() -> String {
 
 #[test]
 fn the_page_is_current() {
-    let page = fs::read_to_string(PAGE).unwrap().replace("\r\n", "\n");
-    let (prose, _) = page.split_once(MARKER).unwrap();
-    let current = format!("{prose}{MARKER}\n{}\n", tables());
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(PAGE, current).unwrap();
-    } else {
-        assert!(page == current, "run this test with UPDATE_GOLDENFILES=1");
-    }
+    let source = "crates/skiff-cli/src/etcd_mode/table.rs";
+    assert_generated("docs/etcd-command-line.md", source, &tables());
 }
 
 #[test]
