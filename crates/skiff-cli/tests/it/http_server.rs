@@ -9,6 +9,7 @@ use std::{
 };
 
 use skiff::{METRICS, Metric, MetricKind};
+use skiff_test_support::assert_generated;
 
 use crate::{
     common::{Cluster, Server, TIMEOUT, eventually, free_address, output_text, skiff, such_that},
@@ -222,26 +223,34 @@ fn a_malformed_metrics_address_is_explained() {
     assert!(output_text(&refused).contains("remove the scheme"), "{}", output_text(&refused));
 }
 
-/// `docs/monitoring.md` lists exactly the metrics that exist.
+/// A table of the manual, with the library's metrics of one kind.
+fn table_of(kind: MetricKind) -> String {
+    let mut table = format!("## {kind:?}s\n\n| Metric | Meaning |\n|---|---|\n");
+    for metric in METRICS.iter().filter(|metric| metric.kind == kind) {
+        let series = series(metric.name, &metric.labels.join(","));
+        table.push_str(&format!("| {series} | {}. |\n", metric.help));
+    }
+    table
+}
+
+/// A metric and its labels, as the manual writes them.
+fn series(name: &str, labels: &str) -> String {
+    if labels.is_empty() { format!("`{name}`") } else { format!("`{name}{{{labels}}}`") }
+}
+
+/// `docs/metrics.md` lists exactly the metrics that `metrics_endpoint_exposes_every_metric` finds.
+/// `UPDATE_GOLDENFILES=1` rewrites the tables of the library's metrics.
 #[test]
 fn each_metric_is_documented() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/monitoring.md");
-    let page = fs::read_to_string(page).unwrap();
+    const PAGE: &str = "docs/metrics.md";
+    let tables = [MetricKind::Gauge, MetricKind::Counter, MetricKind::Histogram].map(table_of);
+    assert_generated(PAGE, "crates/skiff-raft/src/telemetry/metrics.rs", &tables.join("\n"));
+
+    // The program's own gauges come first, in a table that is written by hand.
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
+    let page = fs::read_to_string(path).unwrap();
     let rows = page.lines().filter(|line| line.starts_with("| `skiff_"));
-    let listed: Vec<[String; 3]> = rows
-        .map(|row| {
-            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-            [cells[1], cells[2], cells[3]].map(str::to_owned)
-        })
-        .collect();
-    let there_is: Vec<[String; 3]> = METRICS
-        .iter()
-        .map(|metric| {
-            let labels: Vec<String> = metric.labels.iter().map(|l| format!("`{l}`")).collect();
-            let kind = format!("{:?}", metric.kind).to_lowercase();
-            [format!("`{}`", metric.name), kind, labels.join(", ")]
-        })
-        .chain(GAUGES.map(|(name, labels)| [format!("`{name}`"), "gauge".into(), labels.into()]))
-        .collect();
-    assert_eq!(listed, there_is);
+    let listed: Vec<&str> = rows.map(|row| row.split('|').nth(1).unwrap().trim()).collect();
+    assert_eq!(listed.len(), GAUGES.len() + METRICS.len(), "{listed:?}");
+    assert_eq!(listed[..GAUGES.len()], GAUGES.map(|(name, labels)| series(name, labels)));
 }

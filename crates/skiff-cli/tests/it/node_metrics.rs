@@ -9,9 +9,9 @@ use crate::{
 };
 
 pub(crate) const INSTANCE_METRIC: &str = "skiff_instance_info";
-/// The gauges that the program adds to `skiff::METRICS`, with their labels as in the manual.
+/// The gauges that the program adds to `skiff::METRICS`, with their labels besides `node`.
 pub(crate) const GAUGES: [(&str, &str); 3] = [
-    (INSTANCE_METRIC, "`cluster_instance`"),
+    (INSTANCE_METRIC, "cluster_instance"),
     ("skiff_quota_used_bytes", ""),
     ("skiff_quota_bytes", ""),
 ];
