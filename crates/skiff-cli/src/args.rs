@@ -31,7 +31,9 @@ pub(crate) enum Command {
     /// Create a new cluster in an empty data directory; run it once, on one node
     #[command(after_help = "\
 Starts nothing. The directory becomes the cluster's only member; further nodes need an invitation.
-Keep this command out of service files. Exit code 2 if the directory is already initialised.
+Keep this command out of service files. Exit code 2 if the directory is already initialised,
+or if a name or an address is invalid; nothing is written then. A name must not be empty or contain
+control characters.
 
 Example:
   skiff init --data-dir n1 --id n1
@@ -63,7 +65,8 @@ Example:
 
     /// Set the value of a key
     #[command(after_help = "\
-Prints the previous value, if there was one, unless --quiet is given. A value has at most 1 MiB.
+Prints the previous value, if there was one, unless --quiet is given. A key has 1 to 1024 bytes of
+UTF-8, and a value at most 1 MiB. A value from stdin includes any final newline.
 
 Example:
   skiff put greeting hello --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
@@ -73,12 +76,16 @@ Example:
     /// Set or delete a key only if it has the expected value
     #[command(after_help = "\
 The comparison and the write are one atomic step, executed exactly once. Prints nothing on success.
-After a mismatch, prints the current value to stdout, if the key exists.
+After a mismatch, prints the current value and a newline to stdout, if the key exists.
+
+--json prints `key`, `applied`, and either `previous` or `current`. The value is null for an absent
+key. If the value is not UTF-8, the field is `previous_hex` or `current_hex`.
 
 Exit codes:
   0  the key was set or deleted
   1  failure; nothing was written
-  4  the outcome is unknown
+  2  invalid arguments; nothing was written
+  4  the outcome is unknown; read the key before you retry
   7  the condition did not hold; nothing was written
 
 Example:
@@ -110,6 +117,8 @@ Example:
 
     /// List keys and values in key order
     #[command(after_help = "\
+A long list is read in pages, and the read's consistency holds for each page.
+
 Example:
   skiff list --prefix user/ --limit 20")]
     List(keys::List),
@@ -216,9 +225,10 @@ final name once it is complete, synced and verified. Until then it is FILE.….u
 interrupted backup removes. --timeout limits how long a node may be silent, not the whole backup.
 Without a quorum, use --local or --data-dir.
 
-With `-`, the backup goes to stdout and the result to stderr. After a failure, the exit code is not
-0 and `skiff restore` rejects the partial output. The shell empties the target of `>` even then, so
-write to a new name.
+With `-`, the backup goes to stdout and the result to stderr, also with --json. After a failure, the
+exit code is not 0 and `skiff restore` rejects the partial output. The shell empties the target of
+`>` even then, so write to a new name. Only with --data-dir does `-` need a temporary file, in
+TMPDIR. Progress appears on stderr, if that is a terminal.
 
 Example:
   skiff backup orders.backup --nodes 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
@@ -233,7 +243,8 @@ Example:
 Restores all keys and client sessions. The new instance does not confuse the old one's nodes or
 entry positions with its own. Starts nothing, but prints how to start the node and add others.
 Run it on one node only: each restore creates a separate cluster.
-A restore that fails or is interrupted removes the files that it created.
+A restore reads the backup once, in bounded memory. If it fails or is interrupted, it removes the
+files that it created. A new name must not be empty or contain control characters.
 
 A snapshot of etcd is imported with its revisions, history, leases, users and roles. Its data must
 fit in memory.

@@ -18,8 +18,10 @@ const DEFAULT_CLUSTER: &str = "skiff";
 
 #[derive(Args)]
 struct NodesArgs {
-    /// Comma-separated node addresses; a subset of the cluster, or a TCP load balancer, is enough.
-    /// For groups, list the hosts themselves
+    /// Comma-separated node addresses.
+    ///
+    /// A subset of the cluster, or a TCP load balancer, is enough. For groups, list the hosts
+    /// themselves.
     #[arg(long, env = "SKIFF_NODES", default_value = "127.0.0.1:7001", value_name = "ADDRESSES")]
     nodes: Vec<String>,
     /// Cluster name; with --tls, the certificate's [default: skiff]
@@ -29,7 +31,10 @@ struct NodesArgs {
     #[arg(long, env = "SKIFF_TLS", value_name = "DIR")]
     tls: Option<std::ffi::OsString>,
     /// The file of `skiff serve` on this host, which supplies the node's address, cluster and
-    /// certificate instead of the environment. Flags override it
+    /// certificate.
+    ///
+    /// The file replaces the environment, and flags override the file. The address is the file's
+    /// `listen`, in which a wildcard host becomes loopback.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft group, if the nodes are hosts of groups

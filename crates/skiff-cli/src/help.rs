@@ -17,6 +17,13 @@ use clap::{
 
 use crate::config;
 
+const LOG_DETAILS: &str = "\
+Log level for stderr: off, error, warn, info, debug or trace, in any letter case.
+
+Common synonyms such as `warning` work, and an unknown word is an error. A comma-separated filter \
+such as `info,skiff_tcp=debug` sets the levels of single targets. Targets that a filter does not \
+name stay at `warn`, unless the filter includes a general level.";
+
 /// Returns what to print instead of `error`. Clap reports a request for help as an error too.
 pub(crate) fn improve(mut error: clap::Error, program: Command) -> clap::Error {
     match error.kind() {
@@ -61,14 +68,17 @@ fn arranged(program: Command) -> Command {
     let Some(log) = program.get_arguments().find(|arg| arg.get_id() == "log").cloned() else {
         return program;
     };
-    let details = log.get_help().cloned().unwrap_or_default();
-    let log = log.help("Log level for stderr, such as `info`").long_help(details);
+    let log = log.help("Log level for stderr, such as `info`").long_help(LOG_DETAILS);
     // Clap does not copy a global option into a command that has its own.
     program.mut_subcommand("serve", |serve| serve.arg(log.help_heading(config::MONITORING)))
 }
 
 #[cfg(test)]
 mod tests {
+    // The page lists the flags of `skiff sim`.
+    #[cfg(feature = "sim")]
+    mod flags_page;
+
     use clap::CommandFactory;
 
     use super::*;

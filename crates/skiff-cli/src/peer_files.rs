@@ -149,7 +149,7 @@ pub(crate) struct PeerRuleArgs {
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     peer_cert_allowed_hostname: Vec<String>,
-    /// Accept a connection only from an address that its peer certificate names, as etcd does
+    /// Accept a connection only from an address that its peer certificate names. etcd does the same
     #[arg(long, help_heading = SECURITY, hide_short_help = true)]
     peer_check_source: bool,
 }

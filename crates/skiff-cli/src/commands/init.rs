@@ -37,7 +37,9 @@ pub(crate) struct Init {
     /// How further nodes join
     #[arg(long, value_enum, default_value_t = Admission::Invitation, value_name = "POLICY")]
     admission: Admission,
-    /// Create a cluster for etcd's clients, to be served with `skiff serve --etcd ADDRESS`
+    /// Create a cluster for etcd's clients.
+    ///
+    /// Serve it with `skiff serve --etcd ADDRESS`.
     #[arg(long)]
     etcd: bool,
     /// Print a JSON object

@@ -52,7 +52,9 @@ pub(crate) struct Recover {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Drop the command at this log index, because it stops the state machine; may be repeated
+    /// Drop the command at this log index, because it stops the state machine.
+    ///
+    /// The flag may be repeated.
     #[arg(long, value_delimiter = ',', value_name = "INDEX")]
     skip: Vec<u64>,
     /// Do not ask the other members whether the cluster has a leader

@@ -22,8 +22,12 @@ pub(crate) struct EtcdArgs {
     /// Serve the etcd v3 API on comma-separated addresses or URLs.
     ///
     /// The node serves gRPC and JSON, instead of the key-value store. Set it on every node; a data
-    /// directory holds one store or the other. An https:// URL accepts only TLS, and an http://
-    /// URL only plaintext. Without a scheme, TLS is on with --tls or --cert-file.
+    /// directory holds one store or the other. An https:// URL accepts only TLS, and an http:// URL
+    /// only plaintext. Without a scheme, TLS is on with --tls or --cert-file.
+    ///
+    /// An address outside loopback needs --tls, --cert-file or --insecure, and an http:// URL there
+    /// needs --insecure. If the list has `[::]` without a scheme, and also an IPv4 address with the
+    /// same port, `[::]` accepts only IPv6. The log shows each URL with its scheme.
     #[arg(long, value_delimiter = ',', value_parser = parse_listen, value_name = "ADDRESS")]
     pub(crate) etcd: Option<Vec<Endpoint>>,
     /// Comma-separated URLs at which etcd clients reach this node.
@@ -108,8 +112,8 @@ pub(crate) struct EtcdArgs {
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_crl_file: Option<PathBuf>,
     /// Require a certificate from every etcd client, and take its common name as a user. With
-    /// =false, a common name is never a user. Default: it is one, unless the store was imported
-    /// from etcd
+    /// =false, a common name is never a user. Without this flag, a common name is a user, unless
+    /// the store was imported from etcd
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_cert_auth: Option<bool>,
@@ -125,8 +129,8 @@ pub(crate) struct EtcdArgs {
     #[arg(long, value_parser = parse_tls_version, value_name = "VERSION")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     tls_max_version: Option<TlsVersion>,
-    /// Comma-separated cipher suites for TLS 1.2 on the etcd port, named as in etcd. Default: all
-    /// that are supported
+    /// Comma-separated cipher suites for TLS 1.2 on the etcd port. The names are etcd's. Default:
+    /// all that are supported
     #[arg(long, value_delimiter = ',', value_name = "SUITES")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     cipher_suites: Vec<String>,

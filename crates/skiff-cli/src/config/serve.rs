@@ -67,32 +67,53 @@ pub(crate) struct Serve {
     pub(crate) config: Option<PathBuf>,
     /// Check the options and exit.
     ///
-    /// Also checks the TLS files, and prints each value with its source.
+    /// Also checks the TLS files and the flags that non-loopback addresses need. Prints each value
+    /// with its source, as TOML or as JSON log lines, including the names that come from the
+    /// certificate or the data directory. Fails with the exit code that a start would have, also if
+    /// the directory belongs to another node, cluster or store.
+    ///
+    /// The check binds no port and does not lock the data, so it can run beside the node. It cannot
+    /// tell whether a port is free, or whether the data is intact.
     #[arg(long)]
     pub(crate) check_config: bool,
-    /// Address to listen on
+    /// Address to listen on.
+    ///
+    /// A wildcard host such as 0.0.0.0 needs --advertise. An address outside loopback needs --tls,
+    /// --peer-cert-file or --insecure.
+    ///
+    /// The wildcard 0.0.0.0 accepts only IPv4. The wildcard `[::]` accepts IPv6 and IPv4, on every
+    /// platform and regardless of net.ipv6.bindv6only. It becomes 0.0.0.0 on a host whose kernel
+    /// has no IPv6.
     #[arg(long, default_value = "127.0.0.1:7001", value_parser = Address::listen, value_name = "ADDRESS")]
     #[arg(help_heading = NODE)]
     pub(crate) listen: Address,
     /// Address at which peers reach this node.
     ///
-    /// Needed if that address differs from --listen, as behind a proxy.
+    /// Needed if that address differs from --listen, as behind a proxy or in a container. A
+    /// wildcard host and port 0 are refused.
     #[arg(long, conflicts_with = "dev", value_name = "ADDRESS")]
     #[arg(help_heading = NODE)]
     pub(crate) advertise: Option<Address>,
-    /// Data directory; created if it does not exist
+    /// Data directory; created if it does not exist.
+    ///
+    /// Each node needs its own directory, on a local disk.
     #[arg(long, required_unless_present = "dev", conflicts_with = "dev", value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = NODE, value_parser = crate::etcd_layout::data_dir_parser())]
     pub(crate) data_dir: Option<PathBuf>,
     /// Comma-separated addresses of all nodes in the cluster.
     ///
-    /// The list may include this node's address.
+    /// The list may include this node's address. Whitespace also separates addresses. A repeated
+    /// address and port 0 are errors.
     #[arg(long, value_delimiter = ',', conflicts_with = "dev", value_parser = parse_peers, value_name = "ADDRESSES")]
     #[arg(help_heading = CLUSTER)]
     peers: Option<Vec<Peers>>,
     /// Enable mutual TLS with this node's directory from `skiff cert`.
     ///
-    /// The directory holds ca.crt, tls.crt and tls.key.
+    /// The directory holds ca.crt, tls.crt and tls.key. An --id or --cluster that differs from the
+    /// certificate's is an error. So is --insecure, unless the directory's `mode` file allows
+    /// plaintext.
+    ///
+    /// The startup line ends with `peer TLS off`, or with `peer TLS on` and the mode.
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = SECURITY)]
     pub(crate) tls: Option<PathBuf>,
@@ -102,12 +123,13 @@ pub(crate) struct Serve {
     pub(crate) peer_rules: PeerRuleArgs,
     /// Node name, stored with the data.
     ///
-    /// Default: the certificate's, otherwise generated.
+    /// Name nodes after their hosts, because the status and the logs show the names. A node with a
+    /// duplicate name is rejected. Default: the certificate's, otherwise generated.
     #[arg(long, value_name = "NAME", help_heading = NODE)]
     pub(crate) id: Option<String>,
     /// Cluster name.
     ///
-    /// With --tls, the default is the certificate's.
+    /// Nodes of another cluster are rejected. With --tls, the default is the certificate's.
     #[arg(long, default_value = "skiff", value_name = "NAME")]
     #[arg(help_heading = CLUSTER)]
     pub(crate) cluster: String,
@@ -159,7 +181,8 @@ pub(crate) struct Serve {
     pub(crate) metrics: Vec<Address>,
     /// Allow --metrics on a non-loopback address.
     ///
-    /// That server uses plain HTTP without authentication, even with --tls.
+    /// That server uses plain HTTP without authentication, even with --tls. --insecure implies this
+    /// flag.
     #[arg(long, help_heading = MONITORING)]
     metrics_insecure: bool,
     /// Report the date of the newest backup in this directory as a metric.
@@ -168,7 +191,11 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = MONITORING)]
     pub(crate) backup_dir: Option<PathBuf>,
-    /// Format of the log and status lines, such as `json`
+    /// Format of the log and status lines, such as `json`.
+    ///
+    /// Timestamps are in UTC and RFC 3339 format. The text formats escape control characters.
+    /// `plain` suits scripts, and journald, which adds its own timestamps. With `json`, the error
+    /// that ends the program is JSON too, unless it is an error in the flags.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Auto, value_name = "FORMAT")]
     #[arg(help_heading = MONITORING)]
     pub(crate) log_format: Format,
@@ -176,6 +203,12 @@ pub(crate) struct Serve {
     ///
     /// Give an entry count, a size, or both separated by a comma (whichever comes first). With
     /// `never`, the log grows until a snapshot is requested.
+    ///
+    /// A snapshot costs a write of the whole state. Less frequent snapshots cost less, but leave
+    /// more log to replay at startup. The size is raised to that of the last snapshot, so that a
+    /// large state is not rewritten for a few changes. Large entries, which are quick to replay,
+    /// may accumulate up to 256MiB. Many small writes, which each take a page of 4KiB, cause an
+    /// earlier snapshot.
     #[arg(long, default_value = "1000000,64MiB", value_parser = size::parse_snapshot_after, value_name = "AMOUNT")]
     #[arg(help_heading = SNAPSHOTS)]
     pub(crate) snapshot_after: Amount,
@@ -183,25 +216,32 @@ pub(crate) struct Serve {
     ///
     /// With this log, slightly lagging followers need no snapshot. Give an entry count, a size, or
     /// both.
+    ///
+    /// Keep more log than the cluster writes while a node restarts. A feed hold keeps log beyond
+    /// this limit.
     #[arg(long, default_value = "100000,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     #[arg(help_heading = SNAPSHOTS)]
     pub(crate) log_keep: Amount,
     /// Limit on snapshot bytes sent per second to each node, as in 20MiB.
     ///
-    /// Default: unlimited.
+    /// The limit also applies to each backup, and is at least 64KiB. Set it if snapshots share a
+    /// slow link with replication. Default: unlimited.
     #[arg(long, value_parser = size::parse_rate, value_name = "SIZE")]
     #[arg(help_heading = SNAPSHOTS)]
     pub(crate) snapshot_rate: Option<u64>,
     /// Maximum log to retain for a slow member.
     ///
-    /// Beyond it, the member starts over with a newer snapshot. Default: 128MiB or twice the
-    /// snapshot size, whichever is larger.
+    /// Beyond it, the member starts over with a newer snapshot, and the sender logs a warning. If
+    /// that repeats, raise this limit or --snapshot-rate. The limit never exceeds half of the disk
+    /// space available to the log. Default: 128MiB or twice the snapshot size, whichever is larger.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     #[arg(help_heading = SNAPSHOTS, hide_short_help = true)]
     pub(crate) max_retained_log: Option<u64>,
     /// Refuse writes once the in-memory key-value store has this size.
     ///
-    /// Deletes still succeed. Give all nodes the same value. Default: no quota.
+    /// The size counts keys and values, plus 160 bytes per key, and the writes that are not applied
+    /// yet. Deletes still succeed. The leader's quota applies, so give all nodes the same value.
+    /// Default: no quota.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     #[arg(help_heading = STORAGE)]
     pub(crate) quota: Option<u64>,
@@ -211,12 +251,20 @@ pub(crate) struct Serve {
     pub(crate) max_client_queue: u64,
     /// Most entries between comparisons of all nodes' state.
     ///
-    /// The nodes also compare a few seconds after a write or a restart, as far as 1% of a core
-    /// allows. With `never`, they compare only on `skiff compare`. The leader's setting applies.
+    /// The nodes also compare about 5 s after a write, a restart or a snapshot's installation, as
+    /// far as 1% of a core allows. With `never` on any node, they compare only on `skiff compare`.
+    /// Otherwise the leader's setting applies.
     #[arg(long, default_value = "1048576", value_parser = size::parse_compare_after, value_name = "ENTRIES")]
     #[arg(help_heading = FAULTS, hide_short_help = true)]
     pub(crate) compare_after: Amount,
-    /// Storage engine: `memory`, or `redb` on disk
+    /// Storage engine: `memory`, or `redb` on disk.
+    ///
+    /// `redb` keeps the data in machine-kv.redb in the data directory, so the data may exceed
+    /// memory, but each write costs more. At startup it verifies the whole file, and rejects a file
+    /// from another directory.
+    ///
+    /// The engines can share a cluster, snapshots and backups. A node that is restarted with the
+    /// other engine continues from its newest snapshot.
     #[arg(long, value_enum, default_value_t = Engine::Memory, value_name = "ENGINE")]
     #[arg(help_heading = STORAGE)]
     pub(crate) engine: Engine,
@@ -231,7 +279,9 @@ pub(crate) struct Serve {
     pub(crate) snapshots_on_demand: bool,
     /// Checkpoint the on-disk engine after this much log.
     ///
-    /// Give an entry count, a size, or both. Up to this much is reapplied after a crash.
+    /// Give an entry count, a size, or both. Up to this much is reapplied after a crash. Frequent
+    /// checkpoints cost syncs; infrequent ones make the node retain more log and reserve more disk
+    /// space.
     #[arg(long, default_value = "65536,16MiB", value_parser = size::parse_amount, value_name = "AMOUNT")]
     #[arg(help_heading = STORAGE, hide_short_help = true)]
     pub(crate) checkpoint_after: Amount,
@@ -241,13 +291,16 @@ pub(crate) struct Serve {
     pub(crate) checkpoint_idle_ms: u64,
     /// Milliseconds between the leader's heartbeats.
     ///
-    /// If it is not set, it is at most a third of the minimum election timeout.
+    /// The interval must be below the minimum election timeout. If it is not set, it is at most a
+    /// third of that timeout, so that a leader survives a lost packet.
     #[arg(long, default_value_t = timeouts::HEARTBEAT_MS, value_parser = parse_millis, value_name = "MS")]
     #[arg(help_heading = LEADERSHIP)]
     pub(crate) heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds.
     ///
-    /// If it is not set, it follows a longer heartbeat interval or a shorter maximum.
+    /// If it is not set, it follows a longer heartbeat interval or a shorter maximum. For example,
+    /// `--max-election-timeout-ms 300` alone gives timeouts of 50, 150 and 300 ms. --check-config
+    /// prints the values that apply.
     #[arg(long, default_value_t = timeouts::MIN_ELECTION_MS, value_parser = parse_millis, value_name = "MS")]
     #[arg(help_heading = LEADERSHIP)]
     pub(crate) min_election_timeout_ms: u64,

@@ -47,7 +47,9 @@ pub(crate) struct Restore {
     tls: TlsArgs,
     #[command(flatten)]
     options: ConfigArgs,
-    /// Accept an etcd database without a hash. A copy of member/snap/db may lack acknowledged writes
+    /// Accept an etcd database without a hash, which may lack acknowledged writes.
+    ///
+    /// A copy of member/snap/db is such a database.
     #[arg(long)]
     skip_hash_check: bool,
     /// Print a JSON object

@@ -13,6 +13,16 @@ const MAX_LIFETIME: Duration = YEAR.saturating_mul(100);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
+Runs a certificate authority (CA) for one cluster. A holder is the node or client that a certificate
+names. Each holder has a directory, which it uses with --tls. The keys are ECDSA P-256.
+
+A holder's name is also a directory name, so some names are refused, such as `ca` or a name with a
+space or a slash. On Unix, directories get mode 0700 and keys 0600, so each copy must be owned by
+the account that uses it. On Windows, the files inherit their permissions.
+
+If a command is interrupted, run it again. A command warns if it cannot sync a directory, as on some
+network shares. A crash soon afterwards could then undo all or part of its changes.
+
 Example:
   skiff cert init certs --cluster orders --nodes a,b,c
   skiff cert add certs --role read dashboard")]
@@ -27,13 +37,18 @@ pub(super) enum Action {
     #[command(after_help = "\
 Creates DIR/ca, DIR/admin and one directory for each node. Overwrites nothing.
 
+DIR/ca holds the CA's key, and record.json, which lists all issued certificates. Keep that directory
+private, and back it up. Anyone who can read the key can join the cluster, and without the directory
+you cannot issue or revoke certificates.
+
 Example:
   skiff cert init certs --cluster orders --nodes a,b,c")]
     Init(Init),
 
     /// Create certificates for new nodes or clients
     #[command(after_help = "\
-Creates DIR/NAME. Running nodes accept the certificate without any change.
+Creates DIR/NAME, and overwrites no key. Running nodes accept the certificate without any change.
+If the name was revoked, the holder's old files move to DIR/ca/revoked.
 
 Example:
   skiff cert add certs --role read dashboard
@@ -42,6 +57,7 @@ Example:
 
     /// Replace keys and certificates, keeping their names and roles
     #[command(after_help = "\
+The new certificate keeps its hosts, unless --host is given. Copy tls.key and tls.crt to the holder.
 The previous certificate stays valid until it expires. If its key has leaked, revoke the name and
 add it again instead.
 
@@ -53,6 +69,8 @@ Example:
     /// Revoke every certificate that was issued to a name
     #[command(after_help = "\
 Writes crl.pem for all other holders. A node enforces the revocation once it has that file.
+During a rotation, the revocation covers the certificates from both CAs. A revoked node remains a
+member until you run `skiff member remove`.
 
 Example:
   skiff cert revoke certs dashboard")]
@@ -60,7 +78,9 @@ Example:
 
     /// Replace the CA in three steps, without a restart
     #[command(after_help = "\
-Each step prints which files to distribute, and what to check before the next step.
+Each step prints which files to distribute, and what to check before the next step. A step out of
+order is refused, and `skiff cert show DIR` names the next step. If the old CA's key is lost,
+`skiff cert revoke` works only after `drop`.
 
 Example:
   skiff cert rotate-ca certs trust
@@ -70,7 +90,15 @@ Example:
 
     /// Describe and check a holder's directory, or all holders of a CA
     #[command(after_help = "\
-Exit code 1 if a directory cannot be used, for example because its certificate has expired.
+Loads a holder's files as a node would, whichever tool created them. Times in JSON are Unix seconds.
+
+States, and their exit codes:
+  valid     0  usable
+  expiring  0  usable, but in the last fifth of its lifetime
+  expired   1  needs renewal
+  invalid   1  a file is missing, malformed or mismatched
+  revoked   1  revoked; the exit code is 0 in the list of a CA's holders
+  absent    0  the holder's directory was moved out of DIR
 
 Example:
   skiff cert show certs
@@ -89,7 +117,10 @@ pub(super) struct Init {
     /// Names (not addresses) of the nodes, separated by commas
     #[arg(long, required = true, value_name = "NAMES", value_parser = names::holders)]
     pub(super) nodes: Vec<List>,
-    /// Lifetime of the certificates
+    /// Lifetime of the certificates.
+    ///
+    /// Give a unit, as in 12h or 90days, and at most 100years. No certificate lasts longer than its
+    /// CA. Validity starts an hour in the past, to allow for clocks that are behind.
     #[arg(long, default_value = "5years", value_name = "DURATION", value_parser = lifetime)]
     pub(super) valid_for: Duration,
     /// Lifetime of the CA. Default: 10years
@@ -113,7 +144,10 @@ pub(super) struct Add {
     /// Host names or IP addresses of a node, for third-party clients that check them
     #[arg(long, value_name = "HOSTS", value_parser = names::hosts)]
     pub(super) host: Vec<List>,
-    /// Lifetime of the certificates
+    /// Lifetime of the certificates.
+    ///
+    /// Give a unit, as in 12h or 90days, and at most 100years. No certificate lasts longer than its
+    /// CA. Validity starts an hour in the past, to allow for clocks that are behind.
     #[arg(long, default_value = "5years", value_name = "DURATION", value_parser = lifetime)]
     pub(super) valid_for: Duration,
 }
@@ -131,7 +165,10 @@ pub(super) struct Renew {
     /// Replace the node's host names and IP addresses
     #[arg(long, value_name = "HOSTS", value_parser = names::hosts)]
     pub(super) host: Vec<List>,
-    /// Lifetime of the new certificates
+    /// Lifetime of the new certificates.
+    ///
+    /// Give a unit, as in 12h or 90days, and at most 100years. No certificate lasts longer than its
+    /// CA. Validity starts an hour in the past, to allow for clocks that are behind.
     #[arg(long, default_value = "5years", value_name = "DURATION", value_parser = lifetime)]
     pub(super) valid_for: Duration,
 }

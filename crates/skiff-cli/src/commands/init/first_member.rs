@@ -18,7 +18,10 @@ const TLS_VARIABLE: &str = "SKIFF_TLS";
 
 #[derive(Args, Debug)]
 pub(crate) struct AddressArgs {
-    /// Address that the node will listen on; `skiff serve` may use another
+    /// Address that the node will listen on.
+    ///
+    /// `skiff serve` may use another address. With a wildcard host such as 0.0.0.0 and no
+    /// --advertise, `init` fails, and `restore` stores no address.
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS")]
     listen: String,
     /// Address at which peers will reach the node, if it differs from --listen
@@ -61,8 +64,11 @@ impl Addresses {
 
 #[derive(Args, Debug)]
 struct GivenTlsArgs {
-    /// Directory of the node's certificate (ca.crt, tls.crt, tls.key), which names the node and
-    /// its cluster
+    /// Directory of the node's certificate, which names the node and its cluster.
+    ///
+    /// The directory holds ca.crt, tls.crt and tls.key. Other names in --id or --cluster are an
+    /// error. A client certificate in SKIFF_TLS names neither. In a TLS cluster, `recover` needs
+    /// the certificate to ask the other members whether they have a leader.
     #[arg(long, env = TLS_VARIABLE, value_name = "DIR")]
     tls: Option<OsString>,
     #[command(flatten)]
@@ -101,7 +107,11 @@ impl FromArgMatches for TlsArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ConfigArgs {
     /// The node's file for `skiff serve`, which supplies the directory, names, addresses and
-    /// certificate. Flags override all but the directory
+    /// certificate.
+    ///
+    /// The file replaces the environment, and flags override all but the directory. The command
+    /// warns if `skiff serve` would refuse the options or the store. `restore` refuses an etcd
+    /// store unless the file sets `etcd`, and a key-value store if it does.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }

@@ -15,13 +15,20 @@ use crate::{
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(super) struct ReadMode {
-    /// Read the first node's local state, which may be stale. Default: a linearizable read
+    /// Read the first node's local state, which may be stale.
+    ///
+    /// This works even without a quorum. Without --local, --lease or --max-stale, a read is
+    /// linearizable.
     #[arg(long)]
     local: bool,
-    /// Let the leader answer from its lease, without a round trip; needs `skiff serve --lease-reads`
+    /// Let the leader answer from its lease, without a round trip.
+    ///
+    /// Exit code 1 unless the nodes run with `skiff serve --lease-reads`.
     #[arg(long)]
     lease: bool,
-    /// Read the first node's state, which may lack the writes of at most this long, as in 500ms
+    /// Read the first node's state, which may lack the writes of at most this long.
+    ///
+    /// Give a duration, as in 500ms.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     max_stale: Option<Duration>,
 }

@@ -72,7 +72,7 @@ pub(crate) struct Target {
     /// The node's data directory
     #[arg(value_parser = crate::etcd_layout::data_dir_parser())]
     pub(crate) dir: PathBuf,
-    /// In a host's directory, the group; the command reads a temporary copy of it
+    /// In a host's directory, the group. The command reads a temporary copy of it
     #[arg(long, value_parser = crate::parse::group, value_name = "NUMBER")]
     pub(crate) group: Option<u64>,
     /// Print JSON, one object per line

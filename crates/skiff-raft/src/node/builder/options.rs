@@ -12,8 +12,9 @@ use super::Builder;
 use crate::{node::IntoAddress, options::IdGenerator, startup::Provider};
 
 impl<M: Snapshots> Builder<M> {
-    /// The node's name. It must be unique in the cluster, and is stored with the node's data.
-    /// Default: a generated name.
+    /// The node's name. It must be unique in the cluster, and is stored with the node's data. A
+    /// node with a duplicate name is rejected. Name nodes after their hosts, because the status and
+    /// the logs show the names. Default: a name that is [generated](Self::id_generator) once.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.options.id = Some(id.into());
         self
@@ -51,7 +52,8 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// The address at which the other members reach this node, for example behind a proxy or in a
-    /// container. Default: the [listen](Self::listen) address.
+    /// container. A host name is stored as a name, and resolved at each connection attempt.
+    /// Default: the [listen](Self::listen) address.
     pub fn advertise<Kind>(mut self, address: impl IntoAddress<Kind>) -> Self {
         self.options.advertise = Some(address.into_address());
         self
@@ -86,15 +88,16 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Stores the data in this directory, so that acknowledged commands survive a crash. Each node
-    /// needs its own directory, which is created if it does not exist.
+    /// needs its own directory on a local disk. The directory is created if it does not exist.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.options.data_dir = Some(path.into());
         self
     }
 
-    /// Keeps all data in memory, for data that is disposable. The cluster stalls once a majority has
-    /// restarted, and starts empty once all have. A node that [listens](Self::listen) needs either
-    /// this or a place for its data, such as [`data_dir`](Self::data_dir).
+    /// Keeps all data in memory, for data that is disposable. The cluster stalls once a majority
+    /// has restarted, and starts empty once all have. A node that [listens](Self::listen) needs
+    /// either this or a place for its data, such as [`data_dir`](Self::data_dir). Any other node
+    /// keeps its data in memory by default.
     pub const fn in_memory(mut self) -> Self {
         self.options.in_memory = true;
         self
@@ -135,6 +138,9 @@ impl<M: Snapshots> Builder<M> {
     /// The most log that is retained for a slow member. Beyond it, the member starts over with a
     /// newer snapshot. Default: 128 MiB or twice the snapshot, whichever is more. It never exceeds
     /// half of the disk space available to the log.
+    ///
+    /// The sender logs a warning when a member starts over. If that repeats, raise this limit or
+    /// the [snapshot rate](Self::snapshot_rate).
     pub const fn max_retained_log_bytes(mut self, bytes: u64) -> Self {
         self.options.max_retained_log_bytes = Some(bytes);
         self
@@ -142,8 +148,13 @@ impl<M: Snapshots> Builder<M> {
 
     /// Limits the state machine's [usage](crate::StateMachine::quota_usage). Once that and the
     /// unapplied commands reach the quota, the leader refuses commands with
-    /// [`Full`](crate::CommandError::Full), unless they [free space](crate::StateMachine::frees_space).
-    /// The leader's value applies, so give all nodes the same. Default: no quota.
+    /// [`Full`](crate::CommandError::Full), unless they [free
+    /// space](crate::StateMachine::frees_space). The leader's value applies, so give all nodes the
+    /// same. Default: no quota.
+    ///
+    /// The quota also rejects a retry in a [session](crate::Node::session), and the outcome of that
+    /// command is then unknown. The in-memory store of `skiff-kv` counts its keys and values, plus
+    /// 160 bytes per key.
     pub const fn quota_bytes(mut self, bytes: u64) -> Self {
         self.options.quota_bytes = Some(bytes);
         self
@@ -198,6 +209,9 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// Interval between a leader's heartbeats. Default: 50 ms.
+    ///
+    /// The interval must be below the [minimum election timeout](Self::min_election_timeout). With
+    /// a third of that timeout, a leader survives a lost packet.
     #[doc(alias = "heartbeatInterval")]
     pub const fn heartbeat_interval(mut self, interval: Duration) -> Self {
         self.options.heartbeat_interval = interval;
@@ -205,6 +219,14 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// The shortest time without a leader before a node starts an election. Default: 150 ms.
+    ///
+    /// Give all nodes the same timeouts. This timeout must be several times the round trip between
+    /// the nodes, and longer than any pause of the process. It should be about ten times a typical
+    /// disk sync; a slower disk is safe, but causes elections.
+    ///
+    /// If the timeouts are too short for the measured round trips, or cause repeated elections, the
+    /// [condition](crate::Condition) `timeouts-too-short` gives the values to set. To change the
+    /// timeouts, restart one node after another. Different values are safe meanwhile.
     #[doc(alias = "minElectionTimeout")]
     pub const fn min_election_timeout(mut self, timeout: Duration) -> Self {
         self.options.min_election_timeout = timeout;
@@ -212,6 +234,13 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// The longest time without a leader before a node starts an election. Default: 300 ms.
+    ///
+    /// A killed leader is replaced sooner, within about one heartbeat interval, because its
+    /// connections close. A peer whose TCP connection is silent for over 2 s counts as crashed,
+    /// whatever the election timeouts.
+    ///
+    /// Other waits grow with this timeout. For example, a graceful shutdown waits at most five
+    /// times as long for peers that do not respond.
     #[doc(alias = "maxElectionTimeout")]
     pub const fn max_election_timeout(mut self, timeout: Duration) -> Self {
         self.options.max_election_timeout = timeout;
@@ -267,9 +296,12 @@ impl<M: Snapshots> Builder<M> {
     }
 
     /// How long the state machine may take to finish its next batch of commands before the node
-    /// reports it as [stalled](crate::Event::MachineStalled). A stalled leader transfers leadership to a
-    /// voter that has applied those commands. So does a leader whose committed entries have waited
-    /// this long to be applied. `None` disables all of this. Default: 5 s.
+    /// reports it as [stalled](crate::Event::MachineStalled). A stalled leader transfers leadership
+    /// to a voter that has applied those commands. So does a leader whose committed entries have
+    /// waited this long to be applied. `None` disables all of this. Default: 5 s.
+    ///
+    /// This timeout also limits the wait for a graceful leader task at a shutdown or a transfer.
+    /// With `None`, that limit is 5 s.
     pub const fn stall_timeout(mut self, timeout: Option<Duration>) -> Self {
         self.options.stall_timeout = timeout;
         self
@@ -303,29 +335,37 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// The timeout for commands and reads. Default: 3 s.
+    /// The timeout for commands and reads. [`command_within`](crate::Node::command_within) and
+    /// [`read_within`](crate::Node::read_within) override it for one call. Default: 3 s.
     pub const fn command_timeout(mut self, timeout: Duration) -> Self {
         self.options.command_timeout = timeout;
         self
     }
 
     /// The idle time after which a [session](crate::Node::session) expires, at most one day. It is
-    /// measured in log time, which does not advance while there is no leader. Default: 1 hour.
+    /// measured in log time, which does not advance while there is no leader. The leader's value
+    /// applies to the whole cluster. Default: 1 hour.
+    ///
+    /// An expired session is forgotten, with its record of executed commands. So is a
+    /// [key](crate::Node::command_with_key), this long after its first use. Set the timeout above
+    /// the longest time for which any client retries.
     pub const fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
     }
 
-    /// The maximum number of open sessions; further ones are rejected. The leader's value applies
-    /// to the whole cluster. Default: 65,536.
+    /// The maximum number of open sessions; further ones are rejected. Each remembered
+    /// [key](crate::Node::command_with_key) counts as one session. The leader's value applies to
+    /// the whole cluster. Default: 1,048,576.
     pub const fn max_sessions(mut self, count: u64) -> Self {
         self.options.max_sessions = count;
         self
     }
 
-    /// The maximum size of the responses cached for sessions. Beyond it, commands still execute
-    /// once, but a retry fails with [`ResponseLost`](crate::CommandError::ResponseLost). The
-    /// leader's value applies to the whole cluster. Default: 64 MiB.
+    /// The maximum size of the responses cached for sessions, in memory and in snapshots. Beyond
+    /// it, commands still execute once, but a retry fails with
+    /// [`ResponseLost`](crate::CommandError::ResponseLost). The leader's value applies to the whole
+    /// cluster. Default: 64 MiB.
     pub const fn max_session_bytes(mut self, bytes: u64) -> Self {
         self.options.max_session_bytes = bytes;
         self
@@ -367,6 +407,10 @@ impl<M: Snapshots> Builder<M> {
 
     /// Whether a follower forwards commands to the leader. Default: `false`; the follower fails
     /// them with `ENOTLEADER` and names the leader.
+    ///
+    /// Linearizable reads work on every node regardless. A [`Client`](crate::Client) does not need
+    /// this option either: it finds the leader from any member's address. If the client cannot
+    /// reach the leader, its writes have the same guarantees, but take further round trips.
     pub const fn forward_commands(mut self, forward: bool) -> Self {
         self.options.forward_commands = forward;
         self
@@ -403,7 +447,8 @@ impl<M: Snapshots> Builder<M> {
         self
     }
 
-    /// Limits snapshot transfers to this many bytes per second and member. Default: no limit.
+    /// Limits snapshot transfers to this many bytes per second, for each receiving member and each
+    /// backup. Set it if snapshots share a slow link with replication. Default: no limit.
     pub const fn snapshot_rate(mut self, bytes: u64) -> Self {
         self.options.snapshot_rate = Some(bytes);
         self
@@ -411,17 +456,29 @@ impl<M: Snapshots> Builder<M> {
 
     /// The most entries and bytes of log to keep before the newest snapshot, so that a follower
     /// that lags slightly needs no snapshot. Default: 100,000 entries, 16 MiB.
+    ///
+    /// Keep more log than the cluster writes while a node restarts.
     pub const fn log_keep(mut self, entries: u64, bytes: usize) -> Self {
         self.options.log_keep_entries = entries;
         self.options.log_keep_bytes = bytes;
         self
     }
 
-    /// Compares the members' [digests](crate::StateMachine::digest) after at most this many entries.
-    /// They are also compared a few seconds after a command, a restart or a snapshot's installation,
-    /// as far as 1% of a core allows. A node that has diverged from the majority stops. With
-    /// `None` on any member, digests are compared only [on request](crate::Node::compare).
-    /// Otherwise the leader's value applies. Default: 1,048,576.
+    /// Compares the members' [digests](crate::StateMachine::digest) after at most this many
+    /// entries. They are also compared about 5 s after a command, a restart or a snapshot's
+    /// installation, as far as 1% of a core allows. A node that has diverged from the majority
+    /// stops. With `None` on any member, digests are compared only [on
+    /// request](crate::Node::compare). Otherwise the leader's value applies. Default: 1,048,576.
+    ///
+    /// The members also compare which commands their state machines have rejected, once per
+    /// [maximum election timeout](Self::max_election_timeout).
+    ///
+    /// Commands wait while the state machine hashes itself, or while Skiff captures its state. That
+    /// pause may take 1 s, or a third of the [command timeout](Self::command_timeout) if that is
+    /// less. After two longer pauses in a row, or one of twice the limit, the node logs a warning.
+    /// The node then takes part only in requested comparisons, until it restarts or one of those
+    /// comparisons is quick. A node whose snapshot takes longer than the limit to restore measures
+    /// the pause at that time, before commands depend on it.
     pub const fn compare_after(mut self, entries: Option<u64>) -> Self {
         self.options.compare_after_entries = entries;
         self
@@ -430,6 +487,10 @@ impl<M: Snapshots> Builder<M> {
     /// Makes a durable state machine [checkpoint](Snapshots::checkpoint) after this many entries.
     /// After a crash, later entries are reapplied from the log. In-memory state machines ignore
     /// this. Default: 65,536.
+    ///
+    /// Frequent checkpoints cost syncs. Infrequent checkpoints leave more log to retain, and to
+    /// replay after a crash. The node also reserves disk space of twice the size of the commands
+    /// since the last checkpoint.
     pub const fn checkpoint_after_entries(mut self, entries: u64) -> Self {
         self.options.checkpoint_after_entries = entries;
         self
