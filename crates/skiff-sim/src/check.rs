@@ -157,4 +157,8 @@ where
     fn read(&self, _: u64, _: &S) -> Bytes {
         Bytes::new()
     }
+
+    fn runs_lab(&self) -> bool {
+        false
+    }
 }

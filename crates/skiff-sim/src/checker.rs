@@ -26,7 +26,7 @@
 //! # The names of failures
 //!
 //! A failure has the name of its module, except for the following. A path with a directory is
-//! below `world/`.
+//! below `world/`. The table in `lab.rs` gives the names of the lab's checks.
 //!
 //! | Name | Module |
 //! |---|---|
@@ -34,7 +34,7 @@
 //! | `durable_before_told` | `durability` |
 //! | `fates` | `commit_status` |
 //! | `snapshots` | `snapshots`, `snapshot_transfers`, `stubs` |
-//! | `sleep` | `sleep`, `liveness/sleep_trial`, `liveness/sleeping_timer` |
+//! | `sleep` | `sleep`, `liveness/sleep_trial` |
 //! | `timers` | `timers`, `liveness/timer_trial`, `liveness/distant_timer_trial` |
 //! | `stalls` | `stalls`, `liveness/stall_trial` |
 //! | `recovery` | `durable_log`, `durable_identity`, `node/recovery` |
@@ -42,10 +42,6 @@
 //! | `outsiders` | `faults/outsiders` |
 //! | `liveness` | `liveness/progress`, `liveness/stability`, `liveness/transfer_trial` |
 //! | `succession` | `liveness/succession_trial` |
-//! | `claims` | `liveness/successors` |
-//! | `busy_group` | `liveness/busy_group`, `liveness/removed_leader` |
-//! | `slow_cluster` | `liveness/slow_cluster`, `liveness/slow_leader`, `liveness/paused_node` |
-//! | `forwarding`, `health`, `one_cluster`, `operators` | The module of that name in `liveness/` |
 //!
 //! These properties have no module, and are checked where their facts are known:
 //!

@@ -25,6 +25,7 @@ pub(crate) trait AnyWorkload {
     fn check_history(&self, history: &[Operation]) -> Result<(), String>;
     fn is_canonical(&self) -> bool;
     fn describe(&self, bytes: &Bytes) -> String;
+    fn runs_lab(&self) -> bool;
 }
 
 impl<W: Workload> AnyWorkload for W {
@@ -56,6 +57,10 @@ impl<W: Workload> AnyWorkload for W {
 
     fn describe(&self, bytes: &Bytes) -> String {
         Workload::describe(self, bytes)
+    }
+
+    fn runs_lab(&self) -> bool {
+        Workload::runs_lab(self)
     }
 }
 

@@ -20,6 +20,7 @@ mod erased;
 pub mod explore;
 mod failure;
 mod hash;
+mod lab;
 pub mod linearizability;
 mod machine;
 #[doc(hidden)]

@@ -46,6 +46,12 @@ pub trait Workload {
     fn describe(&self, bytes: &Bytes) -> String {
         format!("{} bytes", bytes.len())
     }
+
+    /// Returns `true` if a run ends with the checks in the lab, which test Skiff itself.
+    #[doc(hidden)]
+    fn runs_lab(&self) -> bool {
+        true
+    }
 }
 
 /// A client operation and its outcome.

@@ -24,7 +24,7 @@
 //! 1. In the *fault phase*, `faults` injects the plan's actions and `clients` sends its requests.
 //! 2. At `Event::Heal` the faults end, and `liveness` requires the cluster to make progress.
 //! 3. The final checks compare the nodes' states, and test the clients' history for
-//!    linearizability.
+//!    linearizability. Most seeds also run a check in the [`lab`], on replicas of its own.
 //!
 //! A module imports only those to its right:
 //!
@@ -43,13 +43,13 @@
 
 mod clients;
 mod clock;
-mod cluster;
-mod context;
+pub(crate) mod cluster;
+pub(crate) mod context;
 mod driver;
 mod faults;
 mod liveness;
 mod network;
-mod node;
+pub(crate) mod node;
 mod queue;
 mod trace;
 
@@ -69,6 +69,7 @@ pub(crate) use self::{liveness::REPLACE_TIMEOUT, trace::Tracer};
 use crate::{
     erased::AnyWorkload,
     failure::panic_message,
+    lab,
     plan::{Feature, MS, SimPlan},
     power_cut::{CrashRanges, DiskAtCut, PowerCut},
     report::Report,
@@ -166,6 +167,9 @@ impl<'w> World<'w> {
             if is_over {
                 self.clients.finish(&mut self.cluster)?;
                 liveness.finish(&self.cluster, &self.clients)?;
+                if let Some(healthy) = liveness.recovered_nodes() {
+                    lab::check(&self.cluster, healthy)?;
+                }
                 return self.clients.check_history(&self.cluster.cx);
             }
         }

@@ -16,29 +16,13 @@
 //! For example, if the leader's disk hangs permanently, that leader must step down, and another
 //! must be elected and stay. No trial follows, because a fault remains.
 
-mod busy_group;
 mod conditions;
 mod distant_timer_trial;
-mod forwarding;
-mod health;
-mod lab;
-mod lab_cluster;
-mod lab_links;
-mod lost_entries;
-mod one_cluster;
-mod operators;
-mod overload;
-mod paused_node;
 mod progress;
-mod removed_leader;
 mod sleep_trial;
-mod sleeping_timer;
-mod slow_cluster;
-mod slow_leader;
 mod stability;
 mod stall_trial;
 mod succession_trial;
-mod successors;
 mod timer_trial;
 mod transfer_trial;
 
@@ -149,35 +133,27 @@ impl Liveness {
         Ok(false)
     }
 
+    /// The healthy nodes, if the cluster has recovered.
+    pub(crate) fn recovered_nodes(&self) -> Option<&[usize]> {
+        self.stages.stability.is_some().then_some(self.conditions.healthy.as_slice())
+    }
+
     /// Runs the final checks on the nodes if the cluster has recovered.
     pub(crate) fn finish(&self, cluster: &Cluster<'_>, clients: &Clients) -> Step {
-        if self.stages.stability.is_some() {
-            check_equal_states(cluster, &self.conditions.healthy)?;
-            for node in self.conditions.healthy.iter().map(|node| &cluster.nodes[*node]) {
+        if let Some(healthy) = self.recovered_nodes() {
+            check_equal_states(cluster, healthy)?;
+            for node in healthy.iter().map(|node| &cluster.nodes[*node]) {
                 let Some((raft, applied)) = node.raft().zip(node.applied()) else { continue };
                 let checkers = &cluster.cx.checkers;
                 checkers.strict("holds", checkers.holds.settled(raft, applied))?;
             }
-            for node in &self.conditions.healthy {
+            for node in healthy {
                 let Some(raft) = cluster.raft(*node) else { continue };
                 let checkers = &cluster.cx.checkers;
                 let verdict = checkers.processes[*node].rescue.settled(raft, cluster.cx.now());
                 checkers.strict("rescue", verdict)?;
             }
             clients.check_changes(&cluster.cx)?;
-            successors::check(cluster, &self.conditions.healthy)?;
-            one_cluster::check(cluster, &self.conditions.healthy)?;
-            operators::check(cluster)?;
-            forwarding::check(cluster)?;
-            health::check(cluster)?;
-            busy_group::check(cluster)?;
-            sleeping_timer::check(cluster)?;
-            removed_leader::check(cluster)?;
-            slow_cluster::check(cluster)?;
-            slow_leader::check(cluster)?;
-            paused_node::check(cluster)?;
-            overload::check(cluster)?;
-            lost_entries::check(cluster)?;
         }
         Ok(())
     }

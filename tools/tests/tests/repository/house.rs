@@ -117,7 +117,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["input"],
     &["job"],
     &["event"],
-    &["status", "settings", "start", "lineage"],
+    &["status", "settings", "lineage"],
     &["policy", "comparison", "commit_status", "taken_snapshot", "data_fault", "feed_task"],
     &["machine", "level"],
     &["fencing", "sessions"],
@@ -143,6 +143,7 @@ const LAYERED: &[(&str, &[&[&str]])] = &[
     ("skiff-replica/src", REPLICA_LAYERS),
     ("skiff-cli/src", CLI_LAYERS),
     ("skiff-sim/src/world", WORLD_LAYERS),
+    ("skiff-sim/src/lab", LAB_LAYERS),
 ];
 
 const WORLD_LAYERS: &[&[&str]] = &[
@@ -157,9 +158,35 @@ const WORLD_LAYERS: &[&[&str]] = &[
     &["queue", "clock", "trace"],
 ];
 
+const LAB_LAYERS: &[&[&str]] = &[
+    &[
+        "busy_group",
+        "forwarding",
+        "health",
+        "lost_entries",
+        "one_cluster",
+        "operators",
+        "overload",
+        "paused_node",
+        "removed_leader",
+        "sleeping_timer",
+        "slow_cluster",
+        "slow_leader",
+        "successors",
+    ],
+    &["cluster"],
+    &["network"],
+    &["links"],
+];
+
 /// Directories below `crates/` none of whose files is part of an import cycle.
-const ACYCLIC: &[&str] =
-    &["skiff-cli/src", "skiff-console/src", "skiff-tcp/src", "skiff-sim/src/world"];
+const ACYCLIC: &[&str] = &[
+    "skiff-cli/src",
+    "skiff-console/src",
+    "skiff-tcp/src",
+    "skiff-sim/src/world",
+    "skiff-sim/src/lab",
+];
 
 /// Vague pronouns, and words for which Raft or storage engineering has a standard term.
 const NONSTANDARD_TERMS: &str = "ailment, anew, by turns, damage, damaged, dice, door, fate, \
@@ -211,9 +238,10 @@ fn the_simulator_sends_every_notice() {
         lines.filter_map(|line| line.split(|c: char| !c.is_alphanumeric()).next()).collect();
     assert!(variants.contains(&"Timer"), "{variants:?}");
 
-    let sources = imports::sources(&root().join("crates/skiff-sim/src/world"));
-    let world: String = sources.into_iter().map(|(_, text)| text).collect();
-    let unsent = variants.iter().filter(|variant| !world.contains(&format!("Notice::{variant}")));
+    let simulator = root().join("crates/skiff-sim/src");
+    let sources = ["world", "lab"].iter().flat_map(|dir| imports::sources(&simulator.join(dir)));
+    let code: String = sources.map(|(_, text)| text).collect();
+    let unsent = variants.iter().filter(|variant| !code.contains(&format!("Notice::{variant}")));
     assert_kept(&unsent.map(|variant| format!("no `Notice::{variant}`")).collect::<Vec<_>>());
 }
 

@@ -4,7 +4,7 @@
 //! let a new member serve an incomplete state. The precautions must not keep out a node that the
 //! cluster expects.
 //!
-//! The checks run at the end of a run, on clusters of their own. The seed selects one of them.
+//! The seed selects one of the checks.
 
 use std::collections::BTreeSet;
 
@@ -12,41 +12,34 @@ use bytes::Bytes;
 use skiff_replica::{Consistency, Input, InstanceId, Waiting, transport::Ask};
 
 use super::{
-    lab::Lab,
-    lab_cluster::{self, LabCluster, NAMES},
+    cluster::{self, LabCluster, NAMES},
+    network::Lab,
 };
 use crate::{
     failure::must,
     plan::{SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs a check.
-const SEED_INTERVAL: u64 = 16;
 /// The index of the node that a check starts beside a cluster of three.
 const NEW: usize = 3;
 /// Longer than a leader waits before it replaces a silent member.
 const REPLACEMENT_DELAY: u64 = 20 * SECOND;
 
+/// Their number has no common factor with the interval of the seeds, so each check gets its turn.
 const CHECKS: [fn(&SimPlan) -> Fallible; 5] = [
+    |plan| cluster::run(plan, listed_by_a_follower),
     bootstrap_beside_peers,
     separately_created_peers,
-    |plan| lab_cluster::run(plan, wrong_address),
-    |plan| lab_cluster::run(plan, foreign_namesake),
-    |plan| lab_cluster::run(plan, listed_by_a_follower),
+    |plan| cluster::run(plan, wrong_address),
+    |plan| cluster::run(plan, foreign_namesake),
 ];
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    let seed = cx.plan.seed;
-    if seed % SEED_INTERVAL != 6 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    let choice = (seed / SEED_INTERVAL) % CHECKS.len() as u64;
-    let check = CHECKS[usize::try_from(choice).unwrap_or_default()];
-    cx.check("operators", check(&SimPlan::new(seed, 3, 0)))
+pub(super) fn check(seed: u64) -> Fallible {
+    let choice = usize::try_from(seed % CHECKS.len() as u64)?;
+    CHECKS[choice](&SimPlan::new(seed, 3, 0))
 }
 
 /// Three empty nodes list each other, and are each told to bootstrap.
@@ -141,7 +134,7 @@ fn must_wait_outside(cluster: &LabCluster<'_>) -> Fallible {
 }
 
 fn three_empty_nodes(plan: &SimPlan) -> Fallible<Lab<'_>> {
-    let mut lab = lab_cluster::lab_for(plan);
+    let mut lab = cluster::lab_for(plan);
     for (name, instance) in NAMES[..3].iter().zip(1..) {
         lab.start(name, &format!("{name}:1"), InstanceId(instance))?;
     }

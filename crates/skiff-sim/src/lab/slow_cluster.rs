@@ -6,8 +6,7 @@
 //! those values, and send each entry and each chunk of a snapshot once. A leader must also find a
 //! successor, transfer its leadership, and report a distance for which its timeouts are too short.
 //!
-//! The check runs at the end of a run, on a cluster of its own. The nodes have the library's default
-//! timeouts, which are shorter than many of the round trips.
+//! The nodes have the library's default timeouts, which are shorter than many of the round trips.
 //!
 //! Round trips take up to 400 ms, links have 5 Mbit/s or more, syncs take up to 500 ms, and each
 //! node is paused briefly.
@@ -20,9 +19,9 @@ use skiff_replica::{
 };
 
 use super::{
-    lab::Traffic,
-    lab_cluster::{self, LabCluster, TICK},
-    lab_links::SlowLinks,
+    cluster::{self, LabCluster, TICK},
+    links::SlowLinks,
+    network::Traffic,
 };
 use crate::{
     failure::must,
@@ -30,11 +29,9 @@ use crate::{
     random::{pick, stream},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 16;
 /// The time for which the clients send requests, and the pause between two requests to one node.
 const LOAD_TIME: u64 = 4 * SECOND;
 const REQUEST_INTERVAL: u64 = 200 * MS;
@@ -92,15 +89,7 @@ struct Open {
     sent_at: u64,
 }
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 3 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("slow_cluster", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
+pub(super) fn check(seed: u64) -> Fallible {
     let hardware = Hardware::draw(&mut stream(seed, 171));
     check_hardware(seed, &hardware).map_err(|error| format!("{error}, with {hardware:?}"))?;
     check_transfer_under_load(seed)?;
@@ -110,7 +99,7 @@ fn check_seed(seed: u64) -> Fallible {
 fn check_hardware(seed: u64, hardware: &Hardware) -> Fallible {
     let size = hardware.distances.len();
     let plan = SimPlan::new(seed, size, 0);
-    let mut lab = lab_cluster::lab_for(&plan);
+    let mut lab = cluster::lab_for(&plan);
     lab.links = Some(SlowLinks::new(hardware.distances.clone(), hardware.rate));
     let cluster = &mut LabCluster::bootstrap(lab, size, hardware.sync_time)?;
     // The first leader may have a rival whose election is still in progress.
@@ -143,14 +132,14 @@ fn check_transfer_under_load(seed: u64) -> Fallible {
     const SYNC_TIME: u64 = 100 * MS;
 
     let plan = SimPlan::new(seed, 3, 0);
-    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, SYNC_TIME)?;
+    let cluster = &mut LabCluster::bootstrap(cluster::lab_for(&plan), 3, SYNC_TIME)?;
     cluster.leader = cluster.wait_for("a leader whose log all nodes have", settled_leader)?;
     let [target, _] = cluster.followers();
     for number in 0..2 {
         cluster.send(cluster.leader, Ask::Command(Registers.command(number)))?;
         cluster.run_for(TICK)?;
     }
-    let to = Some(lab_cluster::NAMES[target].to_owned());
+    let to = Some(cluster::NAMES[target].to_owned());
     cluster.request(cluster.leader, &Ask::Transfer { to }).map(drop)
 }
 
@@ -267,7 +256,7 @@ fn check_snapshot(seed: u64) -> Fallible {
         window_bytes: 4 * CHUNK_BYTES as u64,
         rate: None,
     });
-    lab_cluster::run(&plan, |cluster| {
+    cluster::run(&plan, |cluster| {
         let [follower, _] = cluster.followers();
         cluster.drop_entries_to(&[follower]);
         cluster.lab.nodes[follower].paused_until = cluster.lab.elapsed + ABSENCE;
@@ -292,7 +281,7 @@ fn check_snapshot(seed: u64) -> Fallible {
 mod tests {
     #[test]
     fn a_slow_cluster_keeps_its_leader_answers_in_time_and_sends_each_entry_once() {
-        let failure = |seed| super::check_seed(seed).err().map(|it| format!("seed {seed}: {it}"));
+        let failure = |seed| super::check(seed).err().map(|it| format!("seed {seed}: {it}"));
         let failures: Vec<_> = (0..40).filter_map(failure).collect();
         assert!(failures.is_empty(), "{failures:#?}");
     }

@@ -1,8 +1,7 @@
 //! A small network of real replicas, for checks that need an exact situation.
 //!
 //! Time passes only on request. Jobs complete and messages arrive at once, unless a check makes the
-//! disks or the links slow. The lab shares no state with the simulated cluster, so it changes
-//! neither a run's events nor its hash.
+//! disks or the links slow.
 
 use std::collections::VecDeque;
 
@@ -14,7 +13,7 @@ use skiff_replica::{
 };
 use skiff_wal::{Log, disk::sim::SimDisk};
 
-use super::lab_links::SlowLinks;
+use super::links::SlowLinks;
 use crate::world::{
     context::ELECTION_TIMEOUT,
     node::{Fallible, Launcher, Standalone},

@@ -1,22 +1,20 @@
 //! Checks that a group sleeps through most of three hours before its timer, records the log time
 //! meanwhile, and fires the timer punctually.
 //!
-//! The check runs at the end of a run, on a cluster of its own. The clocks jump from one deadline
-//! to the next, so a group that forgets to set a deadline misses the timer.
+//! The clocks jump from one deadline to the next, so a group that forgets to set a deadline misses
+//! the timer.
 
 use skiff_replica::{LogTime, Notice};
 
-use super::lab_cluster::{self, LabCluster};
+use super::cluster::{self, LabCluster};
 use crate::{
     failure::must,
     plan::{MS, SECOND},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 32;
 const DELAY: u64 = 3 * 3_600 * SECOND;
 /// The leader records the time about 90 times, and is awake for two or three heartbeats each time.
 const AWAKE_MAX: u64 = 20 * SECOND;
@@ -26,18 +24,10 @@ const UNRECORDED_MAX: u64 = 600 * SECOND;
 /// A leader that has never restarted does not wake its group for this long.
 const FIRST_SLEEP_MIN: u64 = 400 * SECOND;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 7 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("sleep", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
-    let plan = lab_cluster::group_plan(seed);
-    lab_cluster::run(&plan, check_cluster)?;
-    lab_cluster::run_with(&plan, |lab| lab.has_restarts = true, check_cluster)
+pub(super) fn check(seed: u64) -> Fallible {
+    let plan = cluster::group_plan(seed);
+    cluster::run(&plan, check_cluster)?;
+    cluster::run_with(&plan, |lab| lab.has_restarts = true, check_cluster)
 }
 
 fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
@@ -102,13 +92,13 @@ mod tests {
     #[test]
     fn a_group_sleeps_until_its_timer_is_near() {
         for seed in 0..20 {
-            check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            check(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 
     #[test]
     fn a_timed_digest_waits_until_its_idle_group_wakes() {
-        let mut plan = lab_cluster::group_plan(1);
+        let mut plan = cluster::group_plan(1);
         plan.knobs.compare_every = Some(1 << 20);
         let check = |cluster: &mut LabCluster<'_>| {
             let leader = cluster.leader;
@@ -127,6 +117,6 @@ mod tests {
             assert_eq!(cluster.raft(leader)?.last().index.0, last.0 + 2);
             Ok(())
         };
-        lab_cluster::run(&plan, check).unwrap();
+        cluster::run(&plan, check).unwrap();
     }
 }

@@ -1,8 +1,8 @@
 //! Checks that a follower with forwarding off passes a client's request to the leader exactly if
 //! the client asks for it, and that the request keeps its guarantees.
 //!
-//! The check runs at the end of a run, on a cluster of its own. Each response contains the number
-//! of commands applied so far, which exposes a lost, repeated or wrongly answered command.
+//! Each response contains the number of commands applied so far, which exposes a lost, repeated or
+//! wrongly answered command.
 //!
 //! A client that does not ask for forwarding must be redirected. A repeated session command must be
 //! applied once, and get the same response at every node.
@@ -10,27 +10,20 @@
 use bytes::{Buf, Bytes};
 use skiff_replica::transport::{Ask, Outcome, SessionAsk};
 
-use super::lab_cluster::{self, LabCluster};
+use super::cluster::{self, LabCluster};
 use crate::{
     failure::must,
-    plan::{MS, SECOND},
+    plan::{MS, SECOND, SimPlan},
     registers::{Registers, commands_applied},
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 16;
 /// No session expires during the check.
 const SESSION_TIMEOUT: u64 = 60 * SECOND;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    // The runs of a crash-point script share their settings, and would all repeat one check.
-    if cx.plan.seed % SEED_INTERVAL != 10 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("forwarding", lab_cluster::run(cx.plan, check_cluster))
+pub(super) fn check(plan: &SimPlan) -> Fallible {
+    cluster::run(plan, check_cluster)
 }
 
 fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
@@ -104,6 +97,6 @@ mod tests {
 
     #[test]
     fn followers_forward_on_request_with_any_settings() {
-        lab_cluster::assert_holds_for_generated_plans(check_cluster);
+        cluster::assert_holds_for_generated_plans(check_cluster);
     }
 }

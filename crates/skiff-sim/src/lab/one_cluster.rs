@@ -1,8 +1,7 @@
 //! Checks that an operator's mistake does not leave two clusters that both look healthy, and that
 //! the precautions against it disturb no legitimate cluster.
 //!
-//! The checks run at the end of a run, on real replicas in a small network of their own. The seed
-//! selects a situation: two nodes that were restored or recovered from one cluster, or two
+//! The seed selects a situation: two nodes that were restored or recovered from one cluster, or two
 //! new nodes whose peer list has a third address.
 //!
 //! Two restores of one cluster must both be unready, but a test copy or a stranger must cause no
@@ -13,15 +12,12 @@ use skiff_replica::{
     core::{Membership, NodeId},
 };
 
-use super::lab::Lab;
+use super::network::Lab;
 use crate::{
     failure::must,
     random::{pick, stream},
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::{cluster::Cluster, node::Fallible},
 };
-
-/// One seed in this many runs the checks.
-const SEED_INTERVAL: u64 = 4;
 
 /// How the second of two nodes relates to the first, which has taken the place of the member `a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,13 +34,11 @@ enum Second {
     Predecessor,
 }
 
-pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Step {
-    let Some(node) = healthy.first().filter(|_| cx.plan.seed % SEED_INTERVAL == 1) else {
-        return Ok(());
-    };
+pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Fallible {
+    let Some(node) = healthy.first() else { return Ok(()) };
     let random = &mut stream(cx.plan.seed, 158);
     let mut lab = Lab::new(nodes[*node].launcher(cx));
-    let verdict = match random.u8(0..6) {
+    match random.u8(0..6) {
         0 => check_bootstrap(&mut lab, "c:1", false),
         1 => check_bootstrap(&mut lab, "localhost:1", true),
         2 | 3 => check_instances(&mut lab, Second::Sibling, random),
@@ -54,8 +48,7 @@ pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) 
             let second = pick(random, &others);
             check_instances(&mut lab, second, random)
         }
-    };
-    cx.check("one_cluster", verdict)
+    }
 }
 
 /// Starts `a` and `b` with a `third` address in their peer lists, which leads to `a`.

@@ -1,8 +1,8 @@
 //! Checks that a leader's health follows from what its voters store, not from their heartbeats.
 //!
-//! The check runs at the end of a run, on a cluster of its own. First one follower and then both
-//! receive no entries, as behind a network that drops large packets. The leader must report each
-//! problem once it has lasted for the progress timeout, and neither earlier nor after its end.
+//! First one follower and then both receive no entries, as behind a network that drops large
+//! packets. The leader must report each problem once it has lasted for the progress timeout, and
+//! neither earlier nor after its end.
 //!
 //! A voter that stores nothing must not count as fault tolerance, and a leader that cannot commit
 //! must report that. A busy, idle or briefly lagging cluster must have neither report.
@@ -14,20 +14,15 @@ use skiff_replica::{
     transport::Ask,
 };
 
-use super::lab_cluster::{self, LabCluster};
+use super::cluster::{self, LabCluster};
 use crate::{
     failure::must,
+    plan::SimPlan,
     registers::Registers,
     workload::Workload,
-    world::{
-        cluster::Cluster,
-        context::{ELECTION_TIMEOUT, Step},
-        node::Fallible,
-    },
+    world::{context::ELECTION_TIMEOUT, node::Fallible},
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 16;
 /// The progress timeout is ten election timeouts. A problem that lasts this many is not reported.
 const TOLERATED_TIMEOUTS: u64 = 9;
 /// A problem that lasts this many is reported. The leader may notice both its start and the end of
@@ -42,13 +37,8 @@ struct Report {
     is_commit_stalled: bool,
 }
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    // The runs of a crash-point script share their settings, and would all repeat one check.
-    if cx.plan.seed % SEED_INTERVAL != 14 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("health", lab_cluster::run(cx.plan, check_cluster))
+pub(super) fn check(plan: &SimPlan) -> Fallible {
+    cluster::run(plan, check_cluster)
 }
 
 fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
@@ -115,6 +105,6 @@ mod tests {
 
     #[test]
     fn health_follows_progress_with_any_settings() {
-        lab_cluster::assert_holds_for_generated_plans(check_cluster);
+        cluster::assert_holds_for_generated_plans(check_cluster);
     }
 }

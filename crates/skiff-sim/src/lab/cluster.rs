@@ -10,7 +10,7 @@ use skiff_replica::{
     transport::{Ask, Body, Envelope, Hello, Refusal, Request, Signal, Standing},
 };
 
-use super::lab::{CLIENT_LINK, Lab};
+use super::network::{CLIENT_LINK, Lab};
 use crate::{
     plan::{Feature, Knobs, MS, SECOND, SimPlan},
     registers::Registers,

@@ -1,10 +1,10 @@
 //! Checks that an overloaded cluster keeps doing useful work, and refuses nothing that it can do.
 //!
-//! The check runs at the end of a run, on a cluster of its own. One resource limits that cluster to ten
-//! commands a second, and clients send more without waiting for the answers. Most of the capacity must
-//! go to commands that succeed, few may end with an unknown outcome, reads must get through, and the
-//! cluster must serve again soon after the load. Bursts and a stall must fail nothing, before and after it.
-//! A slightly slower follower must still serve reads, and a far slower one must not slow the others down.
+//! One resource limits the cluster to ten commands a second, and clients send more without waiting
+//! for the answers. Most of the capacity must go to commands that succeed, few may end with an
+//! unknown outcome, reads must get through, and the cluster must serve again soon after the load.
+//! Bursts and a stall must fail nothing, before and after it. A slightly slower follower must still
+//! serve reads, and a far slower one must not slow the others down.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use bytes::Bytes;
 use skiff_replica::transport::{Ask, Consistency, Outcome};
 
 use super::{
-    lab_cluster::{self, LabCluster, TICK},
-    lab_links::SlowLinks,
+    cluster::{self, LabCluster, TICK},
+    links::SlowLinks,
 };
 use crate::{
     failure::must,
@@ -21,11 +21,9 @@ use crate::{
     random::{pick, stream},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 64;
 const COMMAND_BYTES: usize = 20_000;
 /// The time that the scarce resource takes for one command.
 const COMMAND_TIME: u64 = 100 * MS;
@@ -69,12 +67,8 @@ struct Results {
     failed_reads: u64,
 }
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 9 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    let random = &mut stream(cx.plan.seed, 172);
+pub(super) fn check(seed: u64) -> Fallible {
+    let random = &mut stream(seed, 172);
     let load = Load {
         resource: pick(random, &[Resource::Link, Resource::Disk, Resource::StateMachine]),
         percent: pick(random, &[140, 200, 1_000]),
@@ -82,15 +76,15 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Step {
         is_forwarded: random.bool(),
         reader: 0,
     };
-    cx.check("overload", check_load(cx.plan.seed, load))?;
-    cx.check("overload", check_full_forwarding_link(cx.plan.seed))?;
-    cx.check("overload", check_slower_followers(cx.plan.seed))?;
-    cx.check("overload", check_lulls(cx.plan.seed))
+    check_load(seed, load)?;
+    check_full_forwarding_link(seed)?;
+    check_slower_followers(seed)?;
+    check_lulls(seed)
 }
 
 fn check_load(seed: u64, load: Load) -> Fallible {
     let plan = SimPlan::new(seed, 3, 0);
-    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+    let cluster = &mut LabCluster::bootstrap(cluster::lab_for(&plan), 3, 0)?;
     limit(cluster, load.resource);
     let checked = check_burst_and_stall(cluster, load)
         .and_then(|()| check_steady(cluster, load))
@@ -101,7 +95,7 @@ fn check_load(seed: u64, load: Load) -> Fallible {
 /// A burst fills a follower's link before the first refusal, so each refusal misses its deadline.
 fn check_full_forwarding_link(seed: u64) -> Fallible {
     let plan = SimPlan::new(seed, 3, 0);
-    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+    let cluster = &mut LabCluster::bootstrap(cluster::lab_for(&plan), 3, 0)?;
     limit(cluster, Resource::Link);
     let follower = (cluster.leader + 1) % 3;
     for _ in 0..40 {
@@ -117,7 +111,7 @@ fn check_slower_followers(seed: u64) -> Fallible {
     // Only the first of these followers gets the reads.
     for (percent, reader) in [(108, 1), (140, 0), (300, 0)] {
         let plan = SimPlan::new(seed, 3, 0);
-        let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+        let cluster = &mut LabCluster::bootstrap(cluster::lab_for(&plan), 3, 0)?;
         let load = Load { reader, ..TWICE_THE_CAPACITY };
         limit(cluster, load.resource);
         let [follower, _] = cluster.followers();
@@ -132,7 +126,7 @@ fn check_slower_followers(seed: u64) -> Fallible {
 /// In a lull the leader is busy, but refuses nothing, as when its followers throttle their commands.
 fn check_lulls(seed: u64) -> Fallible {
     let plan = SimPlan::new(seed, 3, 0);
-    let cluster = &mut LabCluster::bootstrap(lab_cluster::lab_for(&plan), 3, 0)?;
+    let cluster = &mut LabCluster::bootstrap(cluster::lab_for(&plan), 3, 0)?;
     let load = TWICE_THE_CAPACITY;
     limit(cluster, load.resource);
     send_for(cluster, load, 5 * SECOND, &mut Results::default())?;

@@ -1,8 +1,8 @@
 //! Checks that a busy group sends little besides entries and their replies, and that no client or
 //! member waits for the messages that the group omits.
 //!
-//! The checks run at the end of a run, on clusters of their own. Each message takes one `TICK`, and
-//! the client sends a command as soon as the previous one is answered.
+//! Each message takes one `TICK`, and the client sends a command as soon as the previous one is
+//! answered.
 //!
 //! The group may send at most 4.5 messages per command. Forwarded commands and reads must not wait
 //! for a delayed commit index, leases must be renewed, and a follower that misses entries must not
@@ -14,23 +14,17 @@ use bytes::Bytes;
 use skiff_replica::transport::{Ask, Consistency};
 
 use super::{
-    lab::Traffic,
-    lab_cluster::{self, LabCluster, TICK},
+    cluster::{self, LabCluster, TICK},
+    network::Traffic,
 };
 use crate::{
     failure::must,
     plan::{Feature, MS, SECOND},
     registers::Registers,
     workload::Workload,
-    world::{
-        cluster::Cluster,
-        context::{ELECTION_TIMEOUT, Step},
-        node::Fallible,
-    },
+    world::{context::ELECTION_TIMEOUT, node::Fallible},
 };
 
-/// One seed in this many runs the checks.
-const SEED_INTERVAL: u64 = 32;
 const COMMIT_LATENCY: u64 = 2 * TICK;
 const HEARTBEAT_INTERVAL: u64 = 50 * MS;
 /// A busy group repeats its hellos once in this time, and has three or four heartbeat rounds.
@@ -38,24 +32,16 @@ const REFRESH: u64 = 15 * ELECTION_TIMEOUT;
 /// Each of three members has two connections to each other member.
 const HELLOS_PER_REPETITION: u64 = 12;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 5 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("busy_group", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
-    let mut plan = lab_cluster::group_plan(seed);
-    lab_cluster::run(&plan, |cluster| {
+pub(super) fn check(seed: u64) -> Fallible {
+    let mut plan = cluster::group_plan(seed);
+    cluster::run(&plan, |cluster| {
         write_for(cluster, SECOND)?;
         check_traffic(cluster)?;
         check_commit_notices(cluster)?;
         check_lost_entries(cluster)
     })?;
     plan.features.insert(Feature::Leases);
-    lab_cluster::run(&plan, check_lease_renewals)
+    cluster::run(&plan, check_lease_renewals)
 }
 
 fn command() -> Ask {
@@ -149,7 +135,7 @@ mod tests {
     #[test]
     fn a_busy_group_sends_few_messages_and_delays_no_request() {
         for seed in 0..20 {
-            super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            super::check(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }

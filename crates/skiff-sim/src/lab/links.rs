@@ -1,4 +1,4 @@
-//! Links with a distance and a rate, between the nodes of a [`Lab`](super::lab::Lab).
+//! Links with a distance and a rate, between the nodes of a [`Lab`](super::network::Lab).
 //!
 //! As with TCP, a link has two *lanes*, and loses nothing. Entries and other bulk data wait for the
 //! sender's earlier bulk data. All other messages are small, and overtake them.

@@ -5,7 +5,7 @@
 //! kept serving beside it would accept writes that the successor never sees. But a mere copy of the
 //! cluster has the same lineage, so lineage alone does not prove that this instance was replaced.
 //!
-//! The checks run at the end of a run, on copies of a member's directory.
+//! The checks run on copies of a member's directory.
 //!
 //! A member that has overridden its successor must keep running.
 
@@ -23,13 +23,10 @@ use crate::{
     random::{mix, wide},
     world::{
         cluster::Cluster,
-        context::{Context, Step},
+        context::Context,
         node::{Fallible, Node, Standalone},
     },
 };
-
-/// One seed in this many runs the checks.
-const SEED_INTERVAL: u64 = 4;
 
 /// A member that was restarted on a copy of its directory, and whose jobs complete at once.
 struct Probe {
@@ -49,23 +46,31 @@ struct Dial {
     address: String,
 }
 
-pub(super) fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize]) -> Step {
-    let node = healthy.iter().copied().find(|node| nodes[*node].raft().is_some());
-    let node = node.filter(|_| cx.plan.seed.is_multiple_of(SEED_INTERVAL));
-    node.map_or(Ok(()), |node| cx.check("claims", check_member(cx, &nodes[node], node)))
+/// Derives the ID of a successor from a cluster's lineage and a random number.
+type Succeed = fn(Lineage, u128) -> InstanceId;
+
+pub(super) fn check_recovered(cluster: &Cluster<'_>, healthy: &[usize]) -> Fallible {
+    check(cluster, healthy, Lineage::recovered)
+}
+
+pub(super) fn check_restored(cluster: &Cluster<'_>, healthy: &[usize]) -> Fallible {
+    check(cluster, healthy, Lineage::restored)
+}
+
+fn check(Cluster { cx, nodes, .. }: &Cluster<'_>, healthy: &[usize], succeed: Succeed) -> Fallible {
+    let member = healthy.iter().copied().find(|node| nodes[*node].raft().is_some());
+    let Some(node) = member else { return Ok(()) };
+    check_member(cx, &nodes[node], node, succeed)
 }
 
 /// Sends a copy of a member a series of hellos, and checks its reaction to each.
-fn check_member(cx: &Context<'_>, original: &Node, node: usize) -> Fallible {
+fn check_member(cx: &Context<'_>, original: &Node, node: usize, succeed: Succeed) -> Fallible {
     // A copy with corrupt files does not serve by itself.
     let Ok(mut probe) = Probe::start(cx, original, None) else { return Ok(()) };
     let Some((link, member)) = probe.absent_member() else { return Ok(()) };
     let ours = Lineage::of(InstanceId(member.instance.unwrap_or_default()));
     let random = |salt: u64| wide(mix(cx.plan.seed ^ salt));
-    let successor = match cx.plan.seed / SEED_INTERVAL % 2 {
-        0 => ours.recovered(random(1)),
-        _ => ours.restored(random(1)),
-    };
+    let successor = succeed(ours, random(1));
     let unrelated = Lineage::of(InstanceId(random(2))).recovered(random(3));
     let proof = Hello { instance: Some(successor.0), ..member.clone() };
     let name = "other".to_owned();

@@ -2,22 +2,19 @@
 //! perhaps its leadership meanwhile.
 //!
 //! The resumed node gets the command before it learns of either. The check also pauses one leader
-//! after another briefly, and requires the report that the election timeouts are too short. It runs
-//! at the end of a run, on a cluster of its own.
+//! after another briefly, and requires the report that the election timeouts are too short.
 
 use skiff_replica::{TimeoutEvidence, transport::Ask};
 
-use super::lab_cluster::{self, LabCluster, TICK};
+use super::cluster::{self, LabCluster, TICK};
 use crate::{
     failure::must,
     plan::{SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 64;
 /// Longer than the silence after which a TCP transport closes a connection.
 const LONG_PAUSE: u64 = 3 * SECOND;
 /// Long enough for an election, but not for closed connections.
@@ -25,16 +22,8 @@ const SHORT_PAUSE: u64 = SECOND;
 /// Each node has followed the leader in at least three of these.
 const SHORT_PAUSES: usize = 6;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 11 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("slow_cluster", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
-    lab_cluster::run(&SimPlan::new(seed, 3, 0), |cluster| {
+pub(super) fn check(seed: u64) -> Fallible {
+    cluster::run(&SimPlan::new(seed, 3, 0), |cluster| {
         // Without it, messages would reach a paused node.
         cluster.lab.has_latency = true;
         for delay in [0, TICK] {
@@ -89,7 +78,7 @@ mod tests {
     #[test]
     fn commands_succeed_after_a_pause_and_repeated_pauses_are_reported() {
         for seed in 0..20 {
-            super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            super::check(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }

@@ -1,22 +1,20 @@
 //! Checks that a leader whose disk stays far slower than the others' transfers leadership once,
 //! and that no command fails meanwhile. Nor may a single stall fail the command that it delays.
 //!
-//! The check runs at the end of a run, on a cluster of its own. The disk is too quick to count as
-//! failing, and its node has the highest priority, which must not bring the leadership back.
+//! The disk is too quick to count as failing, and its node has the highest priority, which must not
+//! bring the leadership back.
 
 use skiff_replica::{Notice, transport::Ask};
 
-use super::lab_cluster::{self, LabCluster};
+use super::cluster::{self, LabCluster};
 use crate::{
     failure::must,
     plan::{MS, SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 64;
 /// Writes of this length leave a node fit for a transfer by priority, and are shorter than a heartbeat
 /// interval.
 const SLOW_SYNC: u64 = 40 * MS;
@@ -24,16 +22,8 @@ const SLOW_SYNC: u64 = 40 * MS;
 const STALL: u64 = 2 * SECOND;
 const TRANSFERS_WITHIN: u64 = 6 * SECOND;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 7 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("slow_cluster", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
-    lab_cluster::run(&SimPlan::new(seed, 3, 0), |cluster| {
+pub(super) fn check(seed: u64) -> Fallible {
+    cluster::run(&SimPlan::new(seed, 3, 0), |cluster| {
         let slow = cluster.leader;
         cluster.lab.nodes[slow].process.notify(Notice::Priority(1));
         cluster.lab.nodes[slow].process.sync_time = SLOW_SYNC;
@@ -79,7 +69,7 @@ mod tests {
     #[test]
     fn a_leader_with_a_slow_disk_transfers_leadership_once() {
         for seed in 0..10 {
-            super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            super::check(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }

@@ -1,37 +1,30 @@
 //! Checks that a leader answers a committed command although it is removed before its state machine
 //! has applied that command. Otherwise, moving a busy group would fail requests.
 //! Also checks that a leader's replacement waits for its leader task.
-//!
-//! The checks run at the end of a run, on clusters of their own.
 
 use skiff_replica::{
     Input, InstanceId, Notice,
     transport::{Ask, MemberChange},
 };
 
-use super::lab_cluster::{self, LabCluster};
+use super::cluster::{self, LabCluster};
 use crate::{
     failure::must,
     plan::{SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 32;
-
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 9 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    let plan = SimPlan::new(cx.plan.seed, 3, 0);
-    cx.check("notices", lab_cluster::run(&plan, check_replacement))?;
-    cx.check("busy_group", lab_cluster::run(&lab_cluster::group_plan(cx.plan.seed), check_cluster))
+pub(super) fn check_leader_task(seed: u64) -> Fallible {
+    cluster::run(&SimPlan::new(seed, 3, 0), check_replacement)
 }
 
-fn check_cluster(cluster: &mut LabCluster<'_>) -> Fallible {
+pub(super) fn check_last_answer(seed: u64) -> Fallible {
+    cluster::run(&cluster::group_plan(seed), check_removal)
+}
+
+fn check_removal(cluster: &mut LabCluster<'_>) -> Fallible {
     let leader = cluster.leader;
     cluster.lab.nodes[leader].process.is_machine_paused = true;
     cluster.send(leader, Ask::Command(Registers.command(1)))?;
@@ -80,16 +73,14 @@ mod tests {
     #[test]
     fn a_replacement_waits_for_the_leader_task() {
         for seed in 0..20 {
-            let result = lab_cluster::run(&SimPlan::new(seed, 3, 0), check_replacement);
-            result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            check_leader_task(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 
     #[test]
     fn a_removed_leader_answers_its_committed_command() {
         for seed in 0..20 {
-            let result = lab_cluster::run(&lab_cluster::group_plan(seed), check_cluster);
-            result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            check_last_answer(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }

@@ -1,25 +1,23 @@
 //! Checks that a leader steps down if its link drops large packets, and only then.
 //!
-//! The check runs at the end of a run, on a cluster of its own. The leader's heartbeats arrive
-//! throughout. Its node has the highest priority, which must not bring the leadership back at once.
+//! The leader's heartbeats arrive throughout. Its node has the highest priority, which must not
+//! bring the leadership back at once.
 
 use skiff_replica::{Notice, transport::Ask};
 
 use super::{
-    lab::BlackHole,
-    lab_cluster::{self, LabCluster, TICK},
-    lab_links::SlowLinks,
+    cluster::{self, LabCluster, TICK},
+    links::SlowLinks,
+    network::BlackHole,
 };
 use crate::{
     failure::must,
     plan::{MS, SECOND, SimPlan},
     registers::Registers,
     workload::Workload,
-    world::{cluster::Cluster, context::Step, node::Fallible},
+    world::node::Fallible,
 };
 
-/// One seed in this many runs the check.
-const SEED_INTERVAL: u64 = 32;
 const LARGE_BYTES: usize = 5_000;
 /// The TCP transport closes a connection with a silent lane after this time.
 const SILENCE: u64 = 2_500 * MS;
@@ -28,19 +26,11 @@ const STEPS_DOWN_WITHIN: u64 = 2 * SILENCE + SECOND;
 const ELECTION_WITHIN: u64 = 6 * SECOND;
 const STAYS_FOR: u64 = 10 * SECOND;
 
-pub(super) fn check(cluster: &Cluster<'_>) -> Step {
-    let cx = &cluster.cx;
-    if cx.plan.seed % SEED_INTERVAL != 11 || cluster.is_crash_point_run() {
-        return Ok(());
-    }
-    cx.check("lost_entries", check_seed(cx.plan.seed))
-}
-
-fn check_seed(seed: u64) -> Fallible {
+pub(super) fn check(seed: u64) -> Fallible {
     let plan = SimPlan::new(seed, 3, 0);
-    lab_cluster::run(&plan, check_slow_link)?;
-    lab_cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Messages))?;
-    lab_cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Lane))
+    cluster::run(&plan, check_slow_link)?;
+    cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Messages))?;
+    cluster::run(&plan, |cluster| check_black_hole(cluster, BlackHole::Lane))
 }
 
 fn large_command() -> Ask {
@@ -110,7 +100,7 @@ mod tests {
     fn a_leader_steps_down_only_if_its_entries_are_lost() {
         // In the last seed, the followers split the vote three times.
         for seed in (0..20).chain([9_800_502_379]) {
-            super::check_seed(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            super::check(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
     }
 }
