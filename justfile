@@ -103,6 +103,6 @@ notices:
 nostd:
     .ci/no-std
 
-# run the CI gate and the slices that fit into 70 minutes (`--gate`, `--slice NAME`, `--all`)
+# run the CI gate and the slices that fit into 70 minutes (`--gate`, `--slice NAME`, `--release`)
 ci *args:
     .ci/run "$@"

@@ -1,4 +1,5 @@
 # Runs the gate on each push, and the gate and every slice each night. `.ci/checks` defines them.
+# The date selects the seeds of each night's campaigns, so that both simulators run unused ones.
 # This workflow passes actionlint, but has not run on GitHub yet.
 name: CI
 
@@ -21,6 +22,7 @@ jobs:
     runs-on: ubuntu-24.04
     outputs:
       checks: ${{ steps.list.outputs.checks }}
+      date: ${{ steps.list.outputs.date }}
     steps:
       - uses: actions/checkout@v4
       - id: list
@@ -32,6 +34,7 @@ jobs:
           esac
           checks=$(printf 'gate\n%s\n' "$slices" | jq --raw-input --null-input --compact-output '[inputs]')
           echo "checks=$checks" >>"$GITHUB_OUTPUT"
+          echo "date=$(date --utc +%Y%m%d)" >>"$GITHUB_OUTPUT"
 
   linux:
     needs: select
@@ -46,6 +49,7 @@ jobs:
       CHECK: ${{ matrix.check }}
       # In seconds. On a new machine, a slice also makes the builds that it shares with the gate.
       SKIFF_CI_SLICE_LIMIT: 1800
+      SKIFF_CAMPAIGN: ${{ needs.select.outputs.date }}
     steps:
       - uses: actions/checkout@v4
         with:
