@@ -24,8 +24,10 @@ const SOUND: u8 = 0;
 const STICKS: u8 = 1;
 const DIVERGES: u8 = 2;
 const UPGRADED: u8 = 3;
+const SLOW: u8 = 4;
 
 static IS_STUCK: AtomicBool = AtomicBool::new(true);
+static IS_SLOW: AtomicBool = AtomicBool::new(true);
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sum<const KIND: u8>(u64);
@@ -37,7 +39,9 @@ impl<const KIND: u8> StateMachine for Sum<KIND> {
     const VERSION: u32 = (KIND == UPGRADED) as u32;
 
     fn apply(&mut self, number: u64, _: At) {
-        while KIND == STICKS && IS_STUCK.load(Ordering::Relaxed) {
+        while (KIND == STICKS && IS_STUCK.load(Ordering::Relaxed))
+            || (KIND == SLOW && IS_SLOW.load(Ordering::Relaxed))
+        {
             thread::park_timeout(Duration::from_millis(10));
         }
         self.0 += number + u64::from(KIND == DIVERGES);
@@ -114,6 +118,25 @@ fn a_stuck_state_machine_is_named_until_it_resumes() {
 }
 
 #[test]
+fn a_library_node_with_a_long_command_gets_its_own_remedy_and_no_command_of_the_server() {
+    let cluster = Cluster::new();
+    let timeout = Some(Duration::from_millis(500));
+    let slow = cluster.start::<SLOW>(2, |builder| builder.stall_timeout(timeout));
+    healthy(&cluster.flags());
+    cluster.write();
+    let finding = only(&cluster.flags(), "state-machine-stuck");
+    let conditions = cluster.runtime.block_on(slow.status()).conditions;
+    // The command ends first, so that a failed assertion leaves no blocked thread.
+    IS_SLOW.store(false, Ordering::Relaxed);
+
+    let own = conditions.iter().find(|condition| condition.code == finding.code).unwrap();
+    assert!(own.remedy.starts_with("let a long command"), "{own:?}");
+    assert!(finding.remedy.starts_with(&own.remedy), "{finding:?} disagrees with {own:?}");
+    let advice = format!("{}: {}", finding.remedy, finding.command);
+    assert!(!advice.contains("skiff serve") && !advice.contains("systemctl"), "{advice}");
+}
+
+#[test]
 fn a_diverged_replica_is_named_after_it_has_stopped_and_until_it_is_replaced() {
     let cluster = Cluster::new();
     let diverged = cluster.start::<DIVERGES>(2, |builder| builder);
@@ -149,6 +172,7 @@ fn different_state_machine_versions_are_mixed_versions() {
     let _upgraded = cluster.start::<UPGRADED>(2, |builder| builder);
     let finding = only(&cluster.flags(), "mixed-versions");
     assert!(finding.remedy.contains("stop `n0`, `n1` "), "{finding:?}");
+    assert!(finding.command.starts_with("skiff status"), "{finding:?}");
 }
 
 /// Refuses outgoing connections to one address, as a firewall does.
