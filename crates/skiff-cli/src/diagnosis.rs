@@ -1,5 +1,8 @@
 //! Derives findings from a survey. The checks run from causes to effects, and a check skips a
 //! member whose trouble an earlier finding explains.
+//!
+//! A check states the problem with its values. The remedy comes from the problem's row in `table`,
+//! and the check adds only a step for this cluster, with a command.
 
 mod access;
 mod availability;
@@ -15,12 +18,12 @@ mod remedy;
 mod replication;
 mod storage;
 mod survey;
+mod table;
 #[cfg(test)]
 mod tests;
 mod transfers;
 mod versions;
 
-use self::cluster::Cluster;
 pub(crate) use self::{
     access::unreachable_leader,
     cluster::{election_timeout_ms, is_in_contact},
@@ -30,33 +33,13 @@ pub(crate) use self::{
     instances::is_foreign,
     readiness::probe_reads,
     survey::{DISCOVERY_TIMEOUT, Refusal, Survey, SurveyedNode, survey, survey_within},
+    table::{ETCD_MOVE_WAITING, MEMORY_LOW},
     transfers::Transfers,
 };
+use self::{cluster::Cluster, table::Course};
 
 /// A node that has run for less than this may not have all its connections yet.
 const STARTUP_MS: u64 = 2_000;
-
-/// The findings that an election, a restart or a burst of load can cause for a moment.
-const TRANSIENT: &[&str] = &[
-    "address-outdated",
-    "address-unreachable",
-    "disk-slow",
-    "member-down",
-    "member-lagging",
-    "member-not-ready",
-    "member-unchecked",
-    "member-waiting",
-    "no-fault-tolerance",
-    "no-leader",
-    "not-formed",
-    "one-way-partition",
-    "partition",
-    "quorum-lost",
-];
-
-/// The transient findings that rest on direct evidence, so that no node's timeout changes them.
-const EVIDENT: &[&str] =
-    &["disk-slow", "member-down", "no-fault-tolerance", "not-formed", "quorum-lost"];
 
 /// The problems that the survey shows, root causes first. Empty if the cluster is healthy.
 pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
@@ -71,18 +54,17 @@ pub(crate) fn diagnose(survey: &Survey) -> Vec<Finding> {
 pub(crate) fn is_settled(survey: &Survey) -> bool {
     // A member that is cut off loses its leader well before its links count as silent.
     Cluster::new(survey).is_none_or(|cluster| cluster.agrees_on_leader())
-        && examine(survey, 0).iter().all(|finding| !TRANSIENT.contains(&finding.code))
+        && examine(survey, 0).iter().all(|finding| finding.kind.course == Course::Lasting)
 }
 
 /// Whether the findings can still change through an election, or as a silent link times out.
 pub(crate) fn depends_on_timeouts(survey: &Survey) -> bool {
     let findings = examine(survey, 0);
-    let is_lost = findings.iter().any(|finding| finding.code == "quorum-lost");
+    let is_lost = findings.iter().any(|finding| finding.is(&table::QUORUM_LOST));
     let is_electing = Cluster::new(survey).is_some_and(|cluster| {
         !cluster.agrees_on_leader() || (cluster.leader().is_none() && !is_lost)
     });
-    let is_open = |code| TRANSIENT.contains(&code) && !EVIDENT.contains(&code);
-    is_electing || findings.iter().any(|finding| is_open(finding.code))
+    is_electing || findings.iter().any(|finding| finding.kind.course == Course::DependsOnTimeouts)
 }
 
 fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
@@ -109,7 +91,7 @@ fn examine(survey: &Survey, startup_ms: u64) -> Vec<Finding> {
     let survey = &own;
     let Some(cluster) = Cluster::new(survey) else {
         let mut findings = conditions::check(survey);
-        findings.retain(|finding| finding.code == "etcd-move-waiting");
+        findings.retain(|finding| finding.code == ETCD_MOVE_WAITING.code);
         return if findings.is_empty() { availability::without_members(survey) } else { findings };
     };
     replication::diverged(&cluster, &mut findings);

@@ -6,6 +6,8 @@
 //! back, use [`Import`] and [`Export`].
 #![warn(clippy::print_stdout)]
 
+#[doc(hidden)]
+pub mod catalog;
 mod config;
 mod error;
 mod key_range;

@@ -1,7 +1,8 @@
 //! Conditions: the problems that affect requests, in the form that probes, alerts and JSON use.
 //!
 //! `Problem::all` decides which problems a node's status shows. This module turns most of them into
-//! a condition, with a stable code, an impact and a remedy. The messages use these terms:
+//! a condition, whose code, impact and remedy come from the `catalog`. The messages use these
+//! terms:
 //!
 //! - An *instance* is one lifetime of a cluster. A restore or a recovery creates a new one, with
 //!   separate data, which *supersedes* the old one.
@@ -11,6 +12,8 @@
 //!   log after that consumer's position, up to a limit in bytes. A member whose log starts later
 //!   copies the missing commands from its peers.
 //! - A *group* is one of many clusters whose nodes share processes and disks.
+
+pub mod catalog;
 
 use std::{
     fmt,
@@ -119,9 +122,6 @@ impl Problem<'_> {
     /// The condition that a node reports for this problem, if it reports one.
     #[must_use]
     pub fn condition(self) -> Option<Condition> {
-        use Impact::{Degraded, Warning};
-        const RAISE_QUOTA: &str =
-            "delete data, or raise the quota and the memory limit of every node";
         Some(match self {
             Self::Unready { cause, reason } => of_unready(cause, reason),
             // If this node has lost its own files, it is unready, and `derive` removes this problem.
@@ -129,70 +129,41 @@ impl Problem<'_> {
             // Only a warning, because this node stays ready. A conflict that makes it unready
             // arrives as `Unready`, and may have the same code.
             Self::OtherInstance { conflict } => {
-                let remedy = "find out which instance the clients should use, and stop the other";
-                Condition::new("two-instances", Warning, conflict, remedy)
+                Condition { impact: Impact::Warning, ..catalog::TWO_INSTANCES.condition(conflict) }
             }
-            // Only a warning, because this node serves. A node that must not serve has stopped.
-            Self::Diverged(found) => Condition::new(
-                "replica-diverged",
-                Warning,
-                found.to_string(),
-                divergence_remedy(found),
-            ),
+            Self::Diverged(found) => of_divergence(found),
             Self::ReplicaMissing { name, is_own } => of_missing_replica(name, is_own),
             Self::MachineStuck { ms, entries } => of_stuck_machine(ms, entries),
-            Self::QuotaLow { used, limit } => {
-                let problem =
-                    format!("the quota is nearly reached: {used} of {limit} bytes are used");
-                Condition::new("quota-low", Warning, problem, RAISE_QUOTA)
-            }
-            Self::QuotaReached { used, limit } => {
-                let problem = format!(
-                    "the quota is reached, so writes are refused: {used} of {limit} bytes are used"
-                );
-                Condition::new("quota-reached", Degraded, problem, RAISE_QUOTA)
-            }
-            Self::CannotCommit { ms } => {
-                let problem = format!(
-                    "the leader has committed nothing for {} s, because no majority stores its \
-                     entries",
-                    ms / 1000
-                );
-                let remedy = "start the stopped voters, and check the disks and the network's MTU \
-                              of those that lag";
-                Condition::new("cannot-commit", Impact::Unready, problem, remedy)
-            }
-            Self::VoterLagging { name } => {
-                let problem =
-                    format!("the voter `{name}` lags, and does not count as fault tolerance");
-                let remedy = "stop no other voter; unless the lag shrinks, check that voter's disk \
-                              and the network's MTU";
-                Condition::new("member-lagging", Warning, problem, remedy)
-            }
-            // The problems of a hold are only warnings, because reads and writes continue.
+            Self::QuotaLow { used, limit } => catalog::QUOTA_LOW.condition(format!(
+                "the quota is nearly reached: {used} of {limit} bytes are used"
+            )),
+            Self::QuotaReached { used, limit } => catalog::QUOTA_REACHED.condition(format!(
+                "the quota is reached, so writes are refused: {used} of {limit} bytes are used"
+            )),
+            Self::CannotCommit { ms } => catalog::CANNOT_COMMIT.condition(format!(
+                "the leader has committed nothing for {} s, because no majority stores its entries",
+                ms / 1000
+            )),
+            Self::VoterLagging { name } => catalog::MEMBER_LAGGING.condition(format!(
+                "the voter `{name}` lags, and does not count as fault tolerance"
+            )),
             Self::HoldCopying(FeedHoldStatus { name, index, .. }) => {
                 let problem = format!(
                     "this node is copying the feed after the hold `{name}` at index {index}"
                 );
-                let remedy = "keep the other members running until it has finished; if that lasts, \
-                              free some space on this node's disk, or advance the hold";
-                Condition::new("feed-hold-copying", Warning, problem, remedy)
+                catalog::FEED_HOLD_COPYING.condition(problem)
             }
             Self::HoldLost(FeedHoldStatus { name, index, .. }) => {
                 let problem = format!(
                     "this node lacks the log after the feed hold `{name}` at index {index}"
                 );
-                let remedy = "a relay needs nothing unless it reports `relay-stuck`; run any other \
-                              consumer on another node or rebuild it from the state, or release \
-                              the hold";
-                Condition::new("feed-hold-lost", Warning, problem, remedy)
+                catalog::FEED_HOLD_LOST.condition(problem)
             }
             // At the limit, either the hold is lost or the disk is full.
             Self::HoldLagging(FeedHoldStatus { name, bytes, limit_bytes, .. }) => {
                 let problem =
                     format!("the feed hold `{name}` keeps {bytes} of at most {limit_bytes} bytes");
-                let remedy = "check that its consumer runs, or release the hold";
-                Condition::new("feed-hold-lagging", Warning, problem, remedy)
+                catalog::FEED_HOLD_LAGGING.condition(problem)
             }
             Self::Certificate { role, certificate, has_expired } => {
                 of_expiry(role, certificate, has_expired)
@@ -200,13 +171,11 @@ impl Problem<'_> {
             Self::CaRevoked(CertificateStatus { subject, .. }) => {
                 let problem =
                     format!("the CA `{subject}` is revoked, so its certificates are refused");
-                Condition::new("ca-revoked", Warning, problem, "remove it from ca.crt")
+                catalog::CA_REVOKED.condition(problem)
             }
-            // The node still uses the previous files, but a restart would have only the new ones.
             Self::TlsReloadFailed { reason } => {
                 let problem = format!("the changed TLS files were rejected: {reason}");
-                let remedy = "correct them before a restart";
-                Condition::new("tls-reload-failed", Warning, problem, remedy)
+                catalog::TLS_RELOAD_FAILED.condition(problem)
             }
             // The writes that a full disk refuses are already reported, as `WritesRefused`.
             Self::DiskFull { .. } => return None,
@@ -221,20 +190,15 @@ impl Problem<'_> {
 }
 
 fn of_refused_writes(cause: RefusalCause, reason: &str) -> Condition {
-    let (code, remedy) = match cause {
+    let entry = match cause {
         // The volume may also be another member's.
-        RefusalCause::NoSpace => {
-            ("disk-full", "enlarge the volume, remove other files from it, or delete data")
-        }
-        RefusalCause::NoDescriptors => (
-            "descriptors-exhausted",
-            "raise the process's limit of open files, or close some of its files and connections",
-        ),
+        RefusalCause::NoSpace => catalog::DISK_FULL,
+        RefusalCause::NoDescriptors => catalog::DESCRIPTORS_EXHAUSTED,
         RefusalCause::FilesGone | RefusalCause::StoreBusy | RefusalCause::OtherMember => {
-            ("writes-refused", "fix that cause, and the node resumes by itself")
+            catalog::WRITES_REFUSED
         }
     };
-    Condition::new(code, Impact::Degraded, reason, remedy)
+    entry.condition(reason)
 }
 
 /// The condition of a node that has found its stored data corrupt or *displaced*: deleted or
@@ -242,26 +206,19 @@ fn of_refused_writes(cause: RefusalCause, reason: &str) -> Condition {
 pub(crate) fn of_rescue(status: RescueStatus<'_>) -> Vec<Condition> {
     if let Some(cause) = status.unsaved {
         let problem = format!("a restart could lose data, because {cause}");
-        let remedy = "keep the node running until it has saved its state in a snapshot; if this \
-                      lasts, check its disk and free space, and take a backup";
-        return vec![Condition::new("data-unsaved", Impact::Warning, problem, remedy)];
+        return vec![catalog::DATA_UNSAVED.condition(problem)];
     }
     // A restart is safe only once the state is saved, so this advice must wait until then.
     let Some(cause) = status.displaced else { return Vec::new() };
     let problem = format!("{cause}; the state is saved in a full snapshot");
-    let remedy = "restart the node, which rebuilds the file from that snapshot and the log";
-    vec![Condition::new("engine-files-displaced", Impact::Warning, problem, remedy)]
+    vec![catalog::ENGINE_FILES_DISPLACED.condition(problem)]
 }
 
-/// Only a warning, because the old schema keeps serving.
 pub(crate) fn of_migration(migration: &MigrationOutcome) -> Option<Condition> {
     let problem = format!("{}, at index {}", migration.failure.as_ref()?, migration.index);
-    let remedy = "correct the data in a command that retries the migration, or release a version \
-                  with a step that bypasses it";
-    Some(Condition::new("migration-failed", Impact::Warning, problem, remedy))
+    Some(catalog::MIGRATION_FAILED.condition(problem))
 }
 
-/// Only a warning, because the cluster serves between its elections.
 pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
     let ms = |nanos| Duration::from_nanos(nanos).as_millis();
     let evidence = match found.evidence {
@@ -280,64 +237,47 @@ pub(crate) fn of_short_timeouts(found: ShortTimeouts) -> Condition {
     let min = ms(found.advised);
     let heartbeat = min / 10;
     let max = min * 2;
-    let remedy = format!(
-        "restart one node after another with a heartbeat interval of {heartbeat} ms, and election \
-         timeouts of at least {min} ms and at most {max} ms"
+    let detail = format!(
+        "For that, restart one node after another with a heartbeat interval of {heartbeat} ms, and \
+         election timeouts of at least {min} ms and at most {max} ms"
     );
-    Condition::new("timeouts-too-short", Impact::Warning, problem, remedy)
+    catalog::TIMEOUTS_TOO_SHORT.condition_with(problem, &detail)
+}
+
+fn of_divergence(found: &Comparison) -> Condition {
+    let step = if found.equal.is_empty() {
+        "Members that differ from the leader refuse reads. Stop writing, and start any stopped \
+         members"
+    } else {
+        "Then rejoin or replace the diverged members"
+    };
+    let detail = format!("In a program, {USUAL_CAUSES}. {step}");
+    catalog::REPLICA_DIVERGED.condition_with(found.to_string(), &detail)
 }
 
 pub(crate) fn divergence_remedy(found: &Comparison) -> String {
-    if found.equal.is_empty() {
-        format!(
-            "members that differ from the leader refuse reads. Stop writing, start any stopped \
-             members, and find the cause; {USUAL_CAUSES}"
-        )
-    } else {
-        format!(
-            "find the cause; {USUAL_CAUSES}. Keep the diverged data, which may have acknowledged \
-             writes, and then rejoin or replace those members"
-        )
-    }
+    of_divergence(found).remedy
 }
 
 fn of_unready(cause: UnreadyCause, reason: &str) -> Condition {
-    let (code, remedy) = match cause {
-        UnreadyCause::Superseded => (
-            "superseded",
-            "stop this node and keep its data directory. To keep this instance instead, see \
-             --clear-superseded-mark in `skiff recover --help`",
-        ),
-        UnreadyCause::TwoInstances => {
-            ("two-instances", "choose one instance, stop the other nodes, and keep their data")
-        }
-        UnreadyCause::DiskHung => (
-            "disk-hung",
-            "check the device and whether the volume is frozen; the group recovers with the disk",
-        ),
-        UnreadyCause::FilesLost => {
-            ("data-missing", "take a backup before you restart or replace the node")
-        }
+    let entry = match cause {
+        UnreadyCause::Superseded => catalog::SUPERSEDED,
+        UnreadyCause::TwoInstances => catalog::TWO_INSTANCES,
+        UnreadyCause::DiskHung => catalog::DISK_HUNG,
+        UnreadyCause::FilesLost => catalog::DATA_MISSING,
     };
-    Condition::new(code, Impact::Unready, reason, remedy)
+    entry.condition(reason)
 }
 
-/// Only a warning, because the other replicas serve as long as they have a quorum.
 fn of_missing_replica(name: &str, is_own: bool) -> Condition {
-    const CODE: &str = "replica-missing";
     if is_own {
         let problem = format!("the replica on `{name}` has not joined its group");
-        let remedy = "start the group on its other hosts; if it runs there, invite this replica \
-                      with `replace` or `add_voter`, or delete the replica";
-        return Condition::new(CODE, Impact::Warning, problem, remedy);
+        let detail = "If this replica replaces none, invite it with `add_voter`, or delete it";
+        return catalog::REPLICA_MISSING.condition_with(problem, detail);
     }
-    let problem = format!("the group's member `{name}` is not connected");
-    let remedy = "start that host and its replica, and check the network; if the replica's data \
-                  is gone, start an empty replica and `replace` the member";
-    Condition::new(CODE, Impact::Warning, problem, remedy)
+    catalog::REPLICA_MISSING.condition(format!("the group's member `{name}` is not connected"))
 }
 
-/// Only a warning, because a slow entry is slow on every node, and local reads may still work.
 fn of_stuck_machine(ms: u64, entries: Option<&RangeInclusive<u64>>) -> Condition {
     let work = match entries {
         Some(entries) if entries.start() == entries.end() => format!("entry {}", entries.start()),
@@ -345,9 +285,7 @@ fn of_stuck_machine(ms: u64, entries: Option<&RangeInclusive<u64>>) -> Condition
         None => "its work".to_owned(),
     };
     let problem = format!("the state machine has not finished {work} after {} s", ms / 1000);
-    let remedy = "let a long command or migration finish, and check the disk and its free space; \
-                  if a command can never finish, see `--skip` in `skiff recover --help`";
-    Condition::new("state-machine-stuck", Impact::Warning, problem, remedy)
+    catalog::STATE_MACHINE_STUCK.condition(problem)
 }
 
 fn of_expiry(
@@ -356,21 +294,17 @@ fn of_expiry(
     has_expired: bool,
 ) -> Condition {
     use CertificateRole::{Issuer, Own, Trusted};
-    const RENEW: &str = "renew it, as with `skiff cert renew`, and copy the files into the node's \
-                         TLS directory";
-    const REPLACE: &str = "replace that CA's certificate in tls.crt or ca.crt, as with `skiff cert \
-                           rotate-ca`";
-    let problem = describe_expiry(certificate, has_expired);
-    match role {
-        Own if has_expired => {
-            Condition::new("certificate-expired", Impact::Unready, problem, RENEW)
-        }
-        Own => Condition::new("certificate-expiring", Impact::Warning, problem, RENEW),
-        Issuer if has_expired => Condition::new("ca-expired", Impact::Unready, problem, REPLACE),
+    const RENEW: &str = "If the CA is Skiff's own, use `skiff cert renew`";
+    const ROTATE: &str = "If the CA is Skiff's own, use `skiff cert rotate-ca`";
+    let (entry, detail) = match role {
+        Own if has_expired => (catalog::CERTIFICATE_EXPIRED, RENEW),
+        Own => (catalog::CERTIFICATE_EXPIRING, RENEW),
+        Issuer if has_expired => (catalog::CA_EXPIRED, ROTATE),
         // The node does not depend on a CA that it only trusts, so even an expired one is a
         // warning.
-        Issuer | Trusted => Condition::new("ca-expiring", Impact::Warning, problem, REPLACE),
-    }
+        Issuer | Trusted => (catalog::CA_EXPIRING, ROTATE),
+    };
+    entry.condition_with(describe_expiry(certificate, has_expired), detail)
 }
 
 fn describe_expiry(certificate: &CertificateStatus, has_expired: bool) -> String {

@@ -170,6 +170,8 @@ pub(crate) struct Driver {
     published_at: Instant,
     /// When a timeout was last attributed to the replay.
     replay_explained_at: Option<Instant>,
+    /// See [`Status::server`](crate::Status::server).
+    is_server: bool,
     /// Nanoseconds between ticks. For a group, each status update chooses it again.
     interval: u64,
     /// Whether a watch or a metric showed the status of this group at its last tick.
@@ -233,6 +235,7 @@ impl Driver {
             ticked_at: now,
             published_at: now,
             replay_explained_at: None,
+            is_server: false,
             slow_apply,
             last_batch: 0,
             run: Vec::new(),

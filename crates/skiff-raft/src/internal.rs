@@ -17,6 +17,7 @@ pub use crate::{
     backup::publish::can_sync_directory,
     client::moves::DrainedTargets,
     clock::jump_from,
+    condition::catalog,
     driver::{leader_calls::LeaderCall, network::HeldRequest},
     environment::{NodeVariables, is_set, parse_switch},
     feed::relay::pending_hold_of,

@@ -331,6 +331,12 @@ impl<M: Snapshots> Node<M> {
         self.shared.mailbox.put(Message::Conditions(source.to_owned(), conditions));
     }
 
+    /// Sets [`Status::server`]. Internal; not a stable API.
+    #[doc(hidden)]
+    pub fn report_server(&self) {
+        self.shared.mailbox.put(Message::RunByServer);
+    }
+
     /// Sets when the node's own port serves only members. Internal; not a stable API.
     #[doc(hidden)]
     pub fn serve_only_members(&self, rule: skiff_replica::MembersOnly) {

@@ -1,8 +1,9 @@
 //! What is wrong with one node, as far as its status shows.
 //!
-//! The node's conditions, `skiff status` and `skiff doctor` all describe the same problems, each in
-//! its own words. [`Problem::all`] is the only place that decides whether a problem exists. It reads
-//! nothing but the status, so the tools run it on the statuses that they fetch.
+//! The node's conditions, `skiff status` and `skiff doctor` all describe the same problems.
+//! [`Problem::all`] is the only place that decides whether a problem exists. It reads nothing but
+//! the status, so the tools run it on the statuses that they fetch. The codes and the remedies are
+//! in `condition/catalog.rs`.
 //!
 //! For example, a status whose certificate ends tomorrow yields `Problem::Certificate`. The node
 //! reports that as the condition `certificate-expiring`, and the doctor prints the command that

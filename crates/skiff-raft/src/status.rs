@@ -190,6 +190,10 @@ pub struct Status {
     /// exceeds both ten times `max_election_timeout` and 3 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit_stalled_ms: Option<u64>,
+    /// Whether the `skiff` server runs the node, rather than a program that uses the library.
+    /// `None` if the node is too old to report that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<bool>,
 }
 
 /// One write to the log, including its sync.

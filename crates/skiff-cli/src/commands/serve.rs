@@ -282,6 +282,7 @@ async fn run_node<M: Snapshots>(
         return Ok(false);
     }
     let node = started.map_err(|error| start_error(args, error))?;
+    node.report_server();
     current.send_replace(Some(node.clone()));
     logging::status(format_args!(
         "node `{}` of cluster `{}` listens on {}; {location}; {}",

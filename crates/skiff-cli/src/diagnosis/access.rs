@@ -5,9 +5,8 @@ use super::{
     cluster::{Cluster, is_in_contact},
     finding::is_explained,
     remedy::Command,
+    table::{MEMBER_UNCHECKED, NO_RESPONSE, SHOW_CERTIFICATE, TLS_REFUSED, WRONG_CLUSTER},
 };
-
-const SHOW_CERTIFICATE: &str = "skiff cert show TLS_DIR";
 
 /// The finding for a survey without a single status.
 pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
@@ -21,42 +20,29 @@ pub(super) fn no_response(survey: &Survey) -> Option<Finding> {
     let problem = format!("no node could be queried ({errors})");
     let has = |kind| survey.nodes.iter().any(|node| node.refusal == Some(kind));
     Some(if has(Refusal::Tls) || has(Refusal::Denied) {
-        let remedy = "use the nodes' peer ports and their kind of certificate. For an outside CA, \
-                      give a member's --peer-cert-file, --peer-key-file and \
-                      --peer-trusted-ca-file. Otherwise give --tls a valid certificate of this \
-                      cluster. Renew any that have expired. To check a directory of --tls";
-        Finding::critical("tls-refused", problem, survey.remedy(remedy, SHOW_CERTIFICATE))
+        let advice = "Use the nodes' peer ports. For an outside CA, give the doctor a member's \
+                      --peer-cert-file, --peer-key-file and --peer-trusted-ca-file. Otherwise give \
+                      --tls a valid certificate of this cluster. To check a directory of --tls";
+        Finding::critical(&TLS_REFUSED, problem, survey.step(advice, SHOW_CERTIFICATE))
     } else if has(Refusal::OtherCluster) {
         // Nodes with TLS fail the handshake instead, so this command needs no certificate.
         let command = Command::WithoutGroup("skiff doctor --cluster NAME --nodes ADDRESSES");
-        Finding::critical(
-            "wrong-cluster",
-            problem,
-            survey.remedy("name the nodes' cluster", command),
-        )
+        Finding::critical(&WRONG_CLUSTER, problem, survey.step("", command))
     } else if has(Refusal::Group) {
-        let remedy = "start the group if it is stopped, give --group a group that these hosts \
-                      run, or omit it for standalone nodes. To list the groups";
-        Finding::critical(
-            "no-response",
-            problem,
-            survey.remedy(
-                remedy,
-                format!("skiff hosts --json --nodes ADDRESSES{}", survey.access_flags),
-            ),
-        )
+        let advice = "Start the group if it is stopped, give --group a group that these hosts run, \
+                      or omit it for standalone nodes. To list the groups";
+        let command = format!("skiff hosts --json --nodes ADDRESSES{}", survey.access_flags);
+        Finding::critical(&NO_RESPONSE, problem, survey.step(advice, &command))
     } else if let (Some(file), None) = (&survey.config_file, survey.group) {
-        let remedy = "to check the other members, add --nodes with their addresses. If this host's \
+        let advice = "To check the other members, add --nodes with their addresses. If this host's \
                       node is a stopped service, read `journalctl -u skiff`, and run `systemctl \
                       start skiff`. Without a service, run as the node's user";
         let command = format!("skiff serve --config {file}");
-        Finding::critical("no-response", problem, survey.remedy(remedy, command))
+        Finding::critical(&NO_RESPONSE, problem, survey.step(advice, &command))
     } else {
-        let remedy = "check that the addresses are peer ports, not etcd or metrics ports, and give \
-                      those of more members. A node that refuses a certificate logs the reason. If the \
-                      nodes are stopped, start each with its usual \
-                      options";
-        Finding::critical("no-response", problem, survey.remedy(remedy, Command::Serve("")))
+        let advice = "A node that refuses a certificate logs the reason. Give the addresses of \
+                      more members, and start any stopped node with its usual options";
+        Finding::critical(&NO_RESPONSE, problem, survey.step_with_check(advice))
     })
 }
 
@@ -98,18 +84,9 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         let reasons = own.iter().map(|(from, to, why)| format!("`{from}` to `{to}`: {why}"));
         let reasons = reasons.collect::<Vec<_>>().join("; ");
         let problem = format!("TLS handshakes with `{name}` fail ({reasons})");
-        let remedy = format!(
-            "give `{name}` a valid certificate, and the CAs and mode of the other members. To \
-             check its directory"
-        );
-        findings.push(
-            Finding::warning(
-                "tls-refused",
-                problem,
-                cluster.survey.remedy(remedy, SHOW_CERTIFICATE),
-            )
-            .on(name),
-        );
+        let advice = format!("To check the TLS directory of `{name}`");
+        let step = cluster.survey.step(advice, SHOW_CERTIFICATE);
+        findings.push(Finding::warning(&TLS_REFUSED, problem, step).on(name));
     }
     for member in &cluster.members {
         let name = member.name;
@@ -119,13 +96,9 @@ pub(super) fn refusals(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             && !is_explained(findings, name)
         {
             let problem = format!("the TLS handshake with `{name}` failed: {error}");
-            let remedy = "compare the node's certificate, CAs and mode with those of --tls";
-            let finding = Finding::warning(
-                "tls-refused",
-                problem,
-                cluster.survey.remedy(remedy, SHOW_CERTIFICATE),
-            );
-            findings.push(finding.on(name));
+            let advice = "To check the node's TLS directory, and that of the doctor's --tls";
+            let step = cluster.survey.step(advice, SHOW_CERTIFICATE);
+            findings.push(Finding::warning(&TLS_REFUSED, problem, step).on(name));
         }
     }
 }
@@ -144,11 +117,8 @@ pub(super) fn unchecked(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
              ({}), so its health is unknown",
             error.unwrap_or("no response")
         );
-        let remedy = "run the doctor on a member's host, or add an address that leads to the node";
         let command = cluster.command("doctor") + " --nodes ADDRESS";
-        findings.push(
-            Finding::warning("member-unchecked", problem, cluster.survey.remedy(remedy, command))
-                .on(name),
-        );
+        let step = cluster.survey.step("", &command);
+        findings.push(Finding::warning(&MEMBER_UNCHECKED, problem, step).on(name));
     }
 }

@@ -6,7 +6,11 @@ use super::{
     Finding, Refusal, Severity, Survey,
     cluster::{Cluster, Member},
     finding::is_explained,
-    remedy::{Command, Remedy, Setting},
+    remedy::Command,
+    table::{
+        Kind, MEMBER_DOWN, NO_FAULT_TOLERANCE, NO_LEADER, NO_MEMBER, NOT_FORMED, QUORUM_LOST,
+        REPLICA_MISSING,
+    },
 };
 use crate::output::{
     quoted,
@@ -18,23 +22,14 @@ pub(super) fn without_members(survey: &Survey) -> Vec<Finding> {
     let describe = |status: &Status| format!("`{}`: {}", status.id, condition(status));
     let conditions = survey.statuses().map(describe).collect::<Vec<_>>().join("; ");
     let finding = if survey.statuses().all(|status| status.standing() == NodeStanding::Fresh) {
-        Finding::critical(
-            "not-formed",
-            format!("no node that responded is a member of a cluster ({conditions})"),
-            survey.remedy(
-                "for a new cluster, start the peers that the nodes wait for, or correct their \
-                 addresses. If the cluster exists, \
-                 give --nodes the address of a member. To add a node to that cluster",
-                Command::OtherNodes("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS"),
-            ),
-        )
+        let problem = format!("no node that responded is a member of a cluster ({conditions})");
+        let command = Command::OtherNodes("skiff member add NEW_ADDRESS --nodes MEMBER_ADDRESS");
+        let step = survey.step("To add a node to that member's cluster", command);
+        Finding::critical(&NOT_FORMED, problem, step)
     } else {
-        Finding::critical(
-            "no-member",
-            format!("no node that responded is a working member ({conditions})"), survey.remedy(
-            "if no other member exists, use `skiff recover` or `skiff restore`. Otherwise, start \
-             the other members and query them",
-            format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags)))
+        let problem = format!("no node that responded is a working member ({conditions})");
+        let command = format!("skiff doctor {} --nodes MEMBER_ADDRESS", survey.flags);
+        Finding::critical(&NO_MEMBER, problem, survey.step("To query another member", &command))
     };
     vec![finding]
 }
@@ -51,15 +46,15 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
         let absent = cluster.voters().filter(|voter| !voter.is_running);
         let absent: Vec<_> = absent.map(|voter| describe(cluster, voter)).collect();
         findings.push(Finding::critical(
-            "quorum-lost",
+            &QUORUM_LOST,
             format!(
                 "the quorum is lost, so reads and writes fail: {running} of {voters} voters can \
                  be reached, and {majority} are needed. {}",
                 absent.join(". ")
             ),
-            cluster.survey.remedy(
-                "start or reconnect the missing voters. If their data is gone for good, stop the \
-                 survivors and see what a recovery would keep",
+            cluster.survey.step(
+                "If their data is gone for good, stop the survivors and see what a recovery would \
+                 keep",
                 Command::WithoutGroup("skiff recover DATA_DIR --dry-run"),
             ),
         ));
@@ -69,14 +64,13 @@ pub(super) fn absent_members(cluster: &Cluster<'_>, findings: &mut Vec<Finding>)
             continue;
         }
         let mut problem = describe(cluster, member);
-        let code = if member.is_voter() && running == majority {
+        let kind = if member.is_voter() && running == majority {
             problem += "; the cluster tolerates no further failure";
-            "no-fault-tolerance"
+            &NO_FAULT_TOLERANCE
         } else {
-            "member-down"
+            &MEMBER_DOWN
         };
-        let remedy = remedy_for_absence(cluster, member);
-        findings.push(Finding::warning(code, problem, remedy).on(member.name));
+        findings.push(absence(cluster, member, kind, problem).on(member.name));
     }
 }
 
@@ -104,34 +98,39 @@ fn missing_replica(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Missing
     (refusal == Some(Refusal::Group) || is_reported).then_some(MissingReplica::NotStarted)
 }
 
-fn remedy_for_absence(cluster: &Cluster<'_>, member: &Member<'_>) -> Remedy {
+fn absence(
+    cluster: &Cluster<'_>,
+    member: &Member<'_>,
+    kind: &'static Kind,
+    problem: String,
+) -> Finding {
     let name = member.name;
-    let wait = cluster.survey.setting(Setting::Wait);
+    let no_bootstrap = cluster.survey.no_bootstrap();
     let Some(missing) = missing_replica(cluster, member) else {
         let advice = format!(
-            "start or reconnect `{name}`, or wait if it is rejoining. If it is gone for good, \
-             start an empty node with {wait} and run"
+            "If `{name}` is gone for good, start an empty node with {no_bootstrap} and run"
         );
-        return cluster.survey.remedy(advice, cluster.replace_command(name));
+        let step = cluster.survey.step(advice, &cluster.replace_command(name));
+        return Finding::warning(kind, problem, step);
     };
     let advice = match missing {
         MissingReplica::NotStarted => format!(
-            "start the group on that host with {wait}. If the host has lost the replica's data, \
-             then also run"
+            "Start the replica on `{name}` with {no_bootstrap}. If its data is gone, then also run"
         ),
-        MissingReplica::Empty => "let the empty replica take the lost one's place".to_owned(),
+        MissingReplica::Empty => format!("The empty replica on `{name}` has started, so run"),
     };
     let command = cluster.member_command("replace", name, &quoted(&member.entry.address));
-    cluster.survey.remedy(advice, command)
+    let step = cluster.survey.step(advice, &command);
+    Finding::with_remedy(kind, problem, REPLICA_MISSING.entry.remedy, step)
 }
 
 /// Reports a missing leader or fault tolerance as part of its cause, or else by itself.
 pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
-    let has = |code| findings.iter().any(|finding| finding.code == code);
-    if has("quorum-lost") {
+    let has = |kind: &Kind| findings.iter().any(|finding| finding.is(kind));
+    if has(&QUORUM_LOST) {
         return;
     }
-    let is_intolerant = !has("no-fault-tolerance")
+    let is_intolerant = !has(&NO_FAULT_TOLERANCE)
         && cluster.survey.leader().is_some_and(|leader| leader.tolerates == Some(0));
     let voters = cluster.voters().count();
     match (cluster.leader(), findings.first_mut()) {
@@ -140,11 +139,10 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             cause.problem += "; the cluster has no leader, so reads and writes fail";
         }
         (None, None) => findings.push(Finding::critical(
-            "no-leader",
+            &NO_LEADER,
             "a majority of the voters runs, but has elected no leader, so reads and writes fail",
-            cluster.survey.remedy(
-                "look for overloaded hosts and for errors in the logs. If the network is slow, \
-                 restart each node with its usual options and longer timeouts",
+            cluster.survey.step(
+                "For that, restart each node with its usual options and longer timeouts",
                 Command::Serve("--min-election-timeout-ms 3000 --max-election-timeout-ms 6000"),
             ),
         )),
@@ -153,17 +151,17 @@ pub(super) fn consequences(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         }
         // One voter is a deliberate choice. Two are less available than one.
         (Some(_), None) if voters == 2 => findings.push(Finding::warning(
-            "no-fault-tolerance",
+            &NO_FAULT_TOLERANCE,
             format!(
                 "the cluster has two voters ({}), and stops if either fails",
                 names(cluster.voters().map(|voter| voter.name))
             ),
-            cluster.survey.remedy(
+            cluster.survey.step(
                 format!(
-                    "start a third node with {}, and add it",
-                    cluster.survey.setting(Setting::Wait)
+                    "Both voters run, so start a third node with {}, and add it",
+                    cluster.survey.no_bootstrap()
                 ),
-                cluster.command("member add NEW_ADDRESS"),
+                &cluster.command("member add NEW_ADDRESS"),
             ),
         )),
         (Some(_), _) => {}

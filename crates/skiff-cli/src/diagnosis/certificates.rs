@@ -8,7 +8,14 @@ use skiff::{
     transport::{Cause, CertificateStatus, TlsStatus},
 };
 
-use super::{Finding, Refusal, Survey, remedy::Command};
+use super::{
+    Finding, Refusal, Survey,
+    remedy::{Command, Step, join},
+    table::{
+        CA_EXPIRED, CA_EXPIRING, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, SHOW_CERTIFICATE,
+        TLS_NOT_REQUIRED, TLS_RELOAD_FAILED, TLS_REVOCATIONS_DIFFER,
+    },
+};
 use crate::output::{
     quoted,
     text::{date, names},
@@ -28,7 +35,7 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
             .clone()
             .filter(|error| node.refusal == Some(Refusal::Tls) && Cause::Expiry.is_in(error));
         let Some(evidence) = reported.map(|at| date(at, now)).or(refusal) else {
-            findings.extend(issuer(survey, &expiries).filter(|one| one.code == "ca-expired"));
+            findings.extend(issuer(survey, &expiries).filter(|one| one.is(&CA_EXPIRED)));
             // The nodes usually share their CA.
             findings.dedup();
             continue;
@@ -36,15 +43,14 @@ pub(super) fn validity(survey: &Survey) -> Vec<Finding> {
         let holder = node.name.as_ref().map_or_else(|| node.address.clone(), |name| names([name]));
         let problem =
             format!("the certificate of {holder} has expired, so new connections fail: {evidence}");
-        let mut finding =
-            renewal(survey, "certificate-expired", problem, node.name.as_deref().unwrap_or("NAME"));
-        if reported.is_none() {
-            finding.remedy = format!(
-                "if `skiff cert show TLS_DIR` names an expired CA, replace that. Otherwise {}",
-                finding.remedy
-            );
-        }
-        findings.push(Finding { node: node.name.clone(), ..finding.critical_if(true) });
+        // The handshake's error does not say which certificate of the chain has expired.
+        let advice = match reported {
+            Some(_) => "",
+            None => "If `skiff cert show TLS_DIR` names an expired CA, replace that. Otherwise run",
+        };
+        let step = renewal(survey, advice, node.name.as_deref().unwrap_or("NAME"));
+        let finding = Finding::critical(&CERTIFICATE_EXPIRED, problem, step);
+        findings.push(Finding { node: node.name.clone(), ..finding });
     }
     findings
 }
@@ -61,20 +67,17 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
                 "`{name}` rejected its changed TLS files and still uses the previous ones, so a \
                  restart would fail: {reason}"
             );
-            let remedy = "correct the files; the node reloads them by itself. To check them";
-            let command = "skiff cert show TLS_DIR";
-            findings.push(
-                Finding::warning("tls-reload-failed", problem, survey.remedy(remedy, command))
-                    .on(name),
-            );
+            let step = survey.step("To check the files", SHOW_CERTIFICATE);
+            findings.push(Finding::warning(&TLS_RELOAD_FAILED, problem, step).on(name));
         }
         let expiries = expiries(survey, status);
         for own in expiries.iter().filter(|it| it.role == CertificateRole::Own && !it.has_expired) {
             let at = date(own.certificate.not_after, now);
             let problem = format!("the certificate of `{name}` expires at {at}");
-            findings.push(renewal(survey, "certificate-expiring", problem, name));
+            let step = renewal(survey, "", name);
+            findings.push(Finding::warning(&CERTIFICATE_EXPIRING, problem, step).on(name));
         }
-        let expiring = issuer(survey, &expiries).filter(|one| one.code == "ca-expiring");
+        let expiring = issuer(survey, &expiries).filter(|one| one.is(&CA_EXPIRING));
         findings.extend(expiring.filter(|one| !findings.contains(one)));
     }
     findings.extend(authority(survey));
@@ -83,36 +86,11 @@ pub(super) fn maintenance(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// Replaces a remedy that assumes `--tls` and Skiff's own CA.
+/// Replaces a step that assumes a TLS directory and Skiff's own CA.
 pub(super) fn advise_for_peer_files(finding: &mut Finding) {
-    const VERIFY: &str =
-        "openssl verify -CAfile PEER_TRUSTED_CA_FILE -untrusted PEER_CERT_FILE PEER_CERT_FILE";
-    let (remedy, command) = match finding.code {
-        "certificate-expired" | "certificate-expiring" => (
-            "have the CA renew the certificate and any expired issuer, and replace the node's \
-             --peer-cert-file and --peer-key-file; no restart is needed. To check the chain",
-            VERIFY,
-        ),
-        "ca-expired" | "ca-expiring" | "ca-revoked" => (
-            "replace that CA in each --peer-trusted-ca-file and --peer-cert-file that has it; no \
-             restart is needed. To check a chain",
-            VERIFY,
-        ),
-        "tls-refused" => (
-            "use the peer port, and give each side a --peer-cert-file that names its host, from a \
-             CA in the other side's --peer-trusted-ca-file. To read a certificate",
-            "openssl x509 -noout -text -in PEER_CERT_FILE",
-        ),
-        "tls-reload-failed" => {
-            ("correct the files; the node reloads them by itself. To check the chain", VERIFY)
-        }
-        "tls-revocations-differ" => {
-            ("give each node the current list as --peer-crl-file", "cp NEW_FILE PEER_CRL_FILE")
-        }
-        _ => return,
-    };
-    remedy.clone_into(&mut finding.remedy);
-    command.clone_into(&mut finding.command);
+    let Some(step) = finding.kind.outside_ca else { return };
+    finding.remedy = join(finding.kind.entry.remedy, step.advice);
+    step.command.clone_into(&mut finding.command);
 }
 
 fn nodes(survey: &Survey) -> impl Iterator<Item = (&Status, &TlsStatus)> {
@@ -143,12 +121,10 @@ fn expiries<'a>(survey: &Survey, status: &'a Status) -> Vec<Expiry<'a>> {
     survey.problems(status).into_iter().filter_map(expiry).collect()
 }
 
-fn renewal(survey: &Survey, code: &'static str, problem: String, name: &str) -> Finding {
-    let remedy = "renew it and copy the new files into the node's --tls directory; no restart is \
-                  needed";
+fn renewal(survey: &Survey, advice: &str, name: &str) -> Step {
     let separator = if name.starts_with('-') { "-- " } else { "" };
     let command = format!("skiff cert renew CERTS_DIR {separator}{}", quoted(name));
-    Finding::warning(code, problem, survey.remedy(remedy, command)).on(name)
+    survey.step(advice, &command)
 }
 
 /// A CA of the node's own chain that has expired, or an intermediate one that is expiring.
@@ -160,16 +136,13 @@ fn issuer(survey: &Survey, expiries: &[Expiry<'_>]) -> Option<Finding> {
     let name = &first.certificate.subject;
     let at = date(first.certificate.not_after, survey.taken_at);
     let has_expired = first.has_expired;
-    let (code, problem) = match has_expired {
-        true => ("ca-expired", format!("the CA `{name}` expired at {at}, so new connections fail")),
-        false => ("ca-expiring", format!("the intermediate CA `{name}` expires at {at}")),
+    let (kind, problem) = match has_expired {
+        true => (&CA_EXPIRED, format!("the CA `{name}` expired at {at}, so new connections fail")),
+        false => (&CA_EXPIRING, format!("the intermediate CA `{name}` expires at {at}")),
     };
-    let remedy = "get a new certificate for that CA, and put it into every tls.crt and ca.crt that \
-                  has the old one; no restart is needed. To check a directory";
-    Some(
-        Finding::warning(code, problem, survey.remedy(remedy, "skiff cert show TLS_DIR"))
-            .critical_if(has_expired),
-    )
+    let advice = "The certificate may be in tls.crt and in ca.crt. To check a directory";
+    let step = survey.step(advice, SHOW_CERTIFICATE);
+    Some(Finding::warning(kind, problem, step).critical_if(has_expired))
 }
 
 /// The expiring CA that expires first.
@@ -190,11 +163,11 @@ fn authority(survey: &Survey) -> Option<Finding> {
     };
     let verb = if first.has_expired { "expired" } else { "expires" };
     Some(Finding::warning(
-        "ca-expiring",
+        &CA_EXPIRING,
         format!("the CA `{}` {verb} at {}", ca.subject, date(ca.not_after, now)),
-        survey.remedy(
-            "replace the CA in three steps, each of which prints the next. The next step is",
-            format!("skiff cert rotate-ca CERTS_DIR {step}"),
+        survey.step(
+            "That takes three steps, each of which prints the next. The next step is",
+            &format!("skiff cert rotate-ca CERTS_DIR {step}"),
         ),
     ))
 }
@@ -205,12 +178,9 @@ fn revocations(survey: &Survey) -> Option<Finding> {
     let behind = nodes(survey).filter(|(_, tls)| tls.revoked < most);
     let behind = Some(names(behind.map(|(status, _)| &status.id))).filter(|all| !all.is_empty())?;
     Some(Finding::warning(
-        "tls-revocations-differ",
+        &TLS_REVOCATIONS_DIFFER,
         format!("revoked certificates may still be accepted by {behind}, whose list is shorter"),
-        survey.remedy(
-            "copy the current list into each node's --tls directory",
-            "cp CERTS_DIR/ca/crl.pem TLS_DIR/",
-        ),
+        survey.step("", Command::Complete("cp CERTS_DIR/ca/crl.pem TLS_DIR/")),
     ))
 }
 
@@ -226,21 +196,24 @@ fn mode(survey: &Survey) -> Option<Finding> {
         }
     }
     let (mode, members) = modes.pop_first()?;
+    let program = survey.program_of(&members);
     let members = names(members);
-    let (remedy, command) = match mode {
+    let (advice, command) = match mode {
         None => (
-            "write `accept` to the file `mode` in each one's TLS directory, and restart it with \
-             its usual options and",
+            "Write `accept` to the file `mode` in each one's TLS directory, and restart it with \
+             its usual options and that directory",
             Command::Serve("--tls TLS_DIR"),
         ),
-        Some("accept") => ("take the next step on each of them", "echo dial > TLS_DIR/mode".into()),
+        Some("accept") => {
+            ("Take the next step on each of them", Command::Complete("echo dial > TLS_DIR/mode"))
+        }
         Some(_) => (
-            "once `skiff status` lists no plaintext connection, take the last step on each",
-            "echo require > TLS_DIR/mode".into(),
+            "Once `skiff status` lists no plaintext connection, take the last step on each",
+            Command::Complete("echo require > TLS_DIR/mode"),
         ),
     };
     let state =
         mode.map_or_else(|| "TLS is off".to_owned(), |mode| format!("the mode is `{mode}`"));
     let problem = format!("nothing is protected while plaintext is accepted: {state} on {members}");
-    Some(Finding::warning("tls-not-required", problem, survey.remedy(remedy, command)))
+    Some(Finding::warning(&TLS_NOT_REQUIRED, problem, survey.step_for(program, advice, command)))
 }

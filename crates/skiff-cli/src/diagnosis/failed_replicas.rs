@@ -3,7 +3,7 @@
 
 use tokio::task::JoinSet;
 
-use super::{Finding, Survey, remedy::Command, survey::FailedReplica};
+use super::{Finding, Survey, survey::FailedReplica, table::REPLICA_FAILED};
 use crate::{connect::Nodes, error::Failure};
 
 /// Asks the surveyed hosts for the failures of the group that `nodes` selects, if it selects one.
@@ -34,11 +34,9 @@ pub(crate) async fn probe_failures(nodes: &mut Nodes, survey: &mut Survey) -> Re
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let finding = |replica: &FailedReplica| {
-        let advice = "fix that cause. The host's supervisor keeps restarting the replica, unless \
-                      its state has diverged. To follow that";
         let command = format!("skiff hosts --nodes ADDRESSES{}", survey.access_flags);
-        let remedy = survey.remedy(advice, Command::from(command));
-        let finding = Finding::warning("replica-failed", replica.to_string(), remedy);
+        let step = survey.step("To follow the restarts", &command);
+        let finding = Finding::warning(&REPLICA_FAILED, replica.to_string(), step);
         let finding = finding.on(&replica.host);
         finding.critical_if(survey.leader().is_none())
     };

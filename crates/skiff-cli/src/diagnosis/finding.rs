@@ -4,18 +4,23 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::remedy::Remedy;
+use super::{
+    remedy::{Step, join},
+    table::Kind,
+};
 
 /// One problem and its remedy. The text can contain names and messages from the network, unescaped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     /// A stable identifier, such as `quorum-lost`. `docs/diagnosis.md` lists them.
     pub(crate) code: &'static str,
+    #[serde(skip)]
+    pub(super) kind: &'static Kind,
     pub(crate) severity: Severity,
     /// The name of the node concerned; `None` for several nodes or the cluster as a whole.
     pub(crate) node: Option<String>,
     pub(crate) problem: String,
-    /// What to do, and when to run the command.
+    /// The problem's remedy, then what applies to this cluster and when to run the command.
     pub(crate) remedy: String,
     /// A shell command. Upper-case words stand for values that only the operator knows.
     pub(crate) command: String,
@@ -31,14 +36,39 @@ pub(crate) enum Severity {
 }
 
 impl Finding {
-    pub(super) fn warning(code: &'static str, problem: impl Into<String>, remedy: Remedy) -> Self {
-        let problem = problem.into();
-        let Remedy { advice: remedy, command } = remedy;
-        Self { code, severity: Severity::Warning, node: None, problem, remedy, command }
+    pub(super) fn warning(kind: &'static Kind, problem: impl Into<String>, step: Step) -> Self {
+        Self::with_remedy(kind, problem, kind.entry.remedy, step)
     }
 
-    pub(super) fn critical(code: &'static str, problem: impl Into<String>, remedy: Remedy) -> Self {
-        Self::warning(code, problem, remedy).critical_if(true)
+    pub(super) fn critical(kind: &'static Kind, problem: impl Into<String>, step: Step) -> Self {
+        Self::warning(kind, problem, step).critical_if(true)
+    }
+
+    /// A warning with the remedy of a node's condition, which can be more specific than the kind's.
+    pub(super) fn with_remedy(
+        kind: &'static Kind,
+        problem: impl Into<String>,
+        remedy: &str,
+        step: Step,
+    ) -> Self {
+        Self {
+            code: kind.code,
+            kind,
+            severity: Severity::Warning,
+            node: None,
+            problem: problem.into(),
+            remedy: join(remedy, &step.advice),
+            command: step.command,
+        }
+    }
+
+    /// Whether the finding has the code of that kind.
+    pub(super) fn is(&self, kind: &Kind) -> bool {
+        self.code == kind.code
+    }
+
+    pub(super) fn is_any(&self, kinds: &[Kind]) -> bool {
+        kinds.iter().any(|kind| self.is(kind))
     }
 
     pub(super) const fn critical_if(mut self, is_critical: bool) -> Self {

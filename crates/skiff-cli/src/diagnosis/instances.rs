@@ -7,7 +7,8 @@ use skiff::{MemberStatus, Status};
 
 use super::{
     Finding, Survey,
-    remedy::{Command, Remedy, Setting},
+    remedy::{Command, Step},
+    table::{SUPERSEDED, TWO_INSTANCES},
 };
 use crate::connect::instances;
 
@@ -22,36 +23,28 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
         })?
     };
     if let Some(status) = survey.statuses().find(|status| status.superseded_by.is_some()) {
-        return Some(Finding::critical(
-            "two-instances",
-            format!(
-                "`{}` is superseded by a recovered or restored instance ({evidence})",
-                status.id
-            ),
-            retire_instance(
-                survey,
-                "stop the old instance's nodes, start them on new directories, and add them to the \
-                 new instance. To keep the old one instead, see --clear-superseded-mark in `skiff \
-                 recover --help`. To save the writes that only an old directory has",
-                Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR"),
-            ),
-        ));
+        let name = &status.id;
+        let problem =
+            format!("`{name}` is superseded by a recovered or restored instance ({evidence})");
+        let advice = "To move the old instance's nodes, start them on new directories, and add \
+                      them to the new instance. To save the writes that only an old directory has";
+        let command = Command::WithoutGroup("skiff backup FILE --data-dir DATA_DIR");
+        let step = retire_instance(survey, advice, command);
+        return Some(Finding::critical(&SUPERSEDED, problem, step));
     }
     // Other nodes at members' addresses do not affect a cluster that serves by itself.
     let mut given = survey.given.iter().filter_map(|node| node.status.as_ref());
     if given.all(|status| status.is_ready() && !is_foreign(survey, status)) {
-        let finding = Finding::warning(
-            "two-instances",
-            format!(
-                "the cluster serves, but a node of another instance has, or recently had, the name \
-                 or address of a member ({evidence})"
-            ), survey.remedy(
-            format!(
-                "stop the other node, unless the clients should use its instance. If the member is \
-                 gone for good, start an empty node with {} and run",
-                survey.setting(Setting::Wait)
-            ),
-            format!("skiff member replace NAME NEW_ADDRESS {}", survey.flags)));
+        let problem = format!(
+            "the cluster serves, but a node of another instance has, or recently had, the name or \
+             address of a member ({evidence})"
+        );
+        let advice = format!(
+            "If the member is gone for good, start an empty node with {} and run",
+            survey.no_bootstrap()
+        );
+        let step = survey.step(advice, Command::SameNodes("skiff member replace NAME NEW_ADDRESS"));
+        let finding = Finding::warning(&TWO_INSTANCES, problem, step);
         let is_taken = |member: &&MemberStatus| {
             let mut there = survey.nodes.iter().filter(|node| node.address == member.address);
             there.any(|node| node.status.as_ref().is_some_and(|one| is_foreign(survey, one)))
@@ -63,31 +56,33 @@ pub(super) fn check(survey: &Survey) -> Option<Finding> {
     }
     // A node that was restored or recovered lists no member that could be replaced.
     let is_each_alone = survey.statuses().all(|status| status.members.len() <= 1);
-    let command = if is_each_alone { "add ADDRESS" } else { "replace NAME NEW_ADDRESS" };
-    Some(Finding::critical(
-        "two-instances",
-        format!("two instances of the cluster are running, with separate data ({evidence})"),
-        retire_instance(
-            survey,
-            "choose one instance. Stop the other nodes and keep their data directories, which may \
-             hold the only copy of some writes. Start each on a new directory with --no-bootstrap, then run",
-            format!("skiff member {command} {}", survey.flags),
-        ),
-    ))
+    let command = if is_each_alone {
+        "skiff member add ADDRESS"
+    } else {
+        "skiff member replace NAME NEW_ADDRESS"
+    };
+    let problem =
+        format!("two instances of the cluster are running, with separate data ({evidence})");
+    let advice = format!(
+        "Start each of those nodes on a new directory with {}, then run",
+        survey.no_bootstrap()
+    );
+    let step = retire_instance(survey, &advice, Command::SameNodes(command));
+    Some(Finding::critical(&TWO_INSTANCES, problem, step))
 }
 
-/// The remedy that ends the wrong instance. `advice` and `command` are those for servers, which get
-/// new directories. A group shares its host's directory, and is deleted from it instead.
-fn retire_instance(survey: &Survey, advice: &str, command: impl Into<Command>) -> Remedy {
+/// The step that ends the wrong instance. `advice` and `command` are for standalone nodes, which
+/// get new directories. A group shares its host's directory, and is deleted from it instead.
+fn retire_instance(survey: &Survey, advice: &str, command: Command<'_>) -> Step {
     if survey.group.is_none() {
-        return survey.remedy(advice, command);
+        return survey.step(advice, command);
     }
     let advice = format!(
-        "on each host of the wrong instance, save the group with `Inspection::extract`, since it \
-         may hold the only copy of some writes. Then `force_delete` it, start it with {}, and run",
-        survey.setting(Setting::Wait)
+        "On each host of the wrong instance, save the group with `Inspection::extract`. Then \
+         `force_delete` it, start it with {}, and run",
+        survey.no_bootstrap()
     );
-    survey.remedy(advice, format!("skiff member add ADDRESS {}", survey.flags))
+    survey.step(advice, Command::SameNodes("skiff member add ADDRESS"))
 }
 
 /// Whether a node belongs to another instance than the first given node that responded.

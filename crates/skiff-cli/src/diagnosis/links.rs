@@ -10,18 +10,22 @@ use super::{
     Finding,
     cluster::{Cluster, Member, is_heard},
     finding::is_explained,
-    remedy::{Command, Setting},
+    remedy::{Command, Program},
+    table::{
+        ADDRESS_OUTDATED, ADDRESS_UNREACHABLE, DATA_MISSING, DISK_FULL, DISK_LOW, DISK_SLOW, Kind,
+        ONE_WAY_PARTITION, PARTITION, STATUS,
+    },
 };
 use crate::output::text::names;
 
 /// Findings that leave a member's connections intact, so that they explain no broken one.
-const UNRELATED: &[&str] = &["disk-full", "disk-low", "disk-slow", "data-missing"];
-const DNS_REMEDY: &str = "check the DNS records and the name servers of these hosts";
+const UNRELATED: &[Kind] = &[DISK_FULL, DISK_LOW, DISK_SLOW, DATA_MISSING];
+const DNS_ADVICE: &str = "A lookup has failed, so first check the DNS records and the name servers";
 
 /// Ignores the members that have run for less than `startup_ms`.
 pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<Finding>) {
     let mut causes = findings.clone();
-    causes.retain(|finding| !UNRELATED.contains(&finding.code));
+    causes.retain(|finding| !finding.is_any(UNRELATED));
     let is_checked = |member: &&Member<'_>| {
         let uptime = member.status.and_then(|status| status.uptime_ms);
         member.is_running
@@ -68,14 +72,9 @@ pub(super) fn check(cluster: &Cluster<'_>, startup_ms: u64, findings: &mut Vec<F
             }
         }
     }
-    findings.extend(partition(
-        cluster,
-        "one-way-partition",
-        "traffic flows one way only",
-        &one_way,
-    ));
+    findings.extend(partition(cluster, &ONE_WAY_PARTITION, "traffic flows one way only", &one_way));
     let problem = "members that run cannot exchange messages, in one direction or in both";
-    findings.extend(partition(cluster, "partition", problem, &both_ways));
+    findings.extend(partition(cluster, &PARTITION, problem, &both_ways));
 }
 
 /// A description of a broken link, and the names at its ends.
@@ -96,10 +95,12 @@ fn outdated_addresses(cluster: &Cluster<'_>, members: &[&Member<'_>]) -> Option<
         }
     }
     let problem = format!("members have moved, and find no other member: {}", moves.join("; "));
-    let remedy = "restart the members with their current addresses in their peer lists; under \
-                  etcd's command line, that list is --initial-cluster";
-    let remedy = cluster.survey.remedy(remedy, Command::Serve("--peers ADDRESSES"));
-    (!moves.is_empty()).then(|| Finding::warning("address-outdated", problem, remedy))
+    let advice = match cluster.survey.program() {
+        Program::Server => "Under etcd's command line, that list is --initial-cluster",
+        Program::Other => "",
+    };
+    let step = cluster.survey.step(advice, Command::Serve("--peers ADDRESSES"));
+    (!moves.is_empty()).then(|| Finding::warning(&ADDRESS_OUTDATED, problem, step))
 }
 
 /// A member that is connected only through the connections that it opened itself.
@@ -121,28 +122,22 @@ fn unreachable_address(
         "`{name}` advertises {address}, but {} cannot connect to that address{reason}",
         names(diallers.iter().map(|other| other.name))
     );
-    let repair = if Cause::DnsLookup.is_in(&reason) {
-        DNS_REMEDY
-    } else {
-        "open that address in the firewall"
-    };
-    let remedy = format!(
-        "{repair}, or restart `{name}` with its usual options and an \
-         address that the others can reach"
-    );
-    let command = Command::Serve("--advertise NEW_ADDRESS");
-    is_unreachable.then(|| {
-        Finding::warning("address-unreachable", problem, cluster.survey.remedy(remedy, command))
-            .on(name)
-    })
+    let repair = if Cause::DnsLookup.is_in(&reason) { DNS_ADVICE } else { "Check the firewall" };
+    let advice =
+        format!("{repair}, or restart `{name}` with its usual options and the other address");
+    let program = cluster.survey.program_of(&[name]);
+    let step = cluster.survey.step_for(program, advice, Command::Serve("--advertise NEW_ADDRESS"));
+    is_unreachable.then(|| Finding::warning(&ADDRESS_UNREACHABLE, problem, step).on(name))
 }
 
 fn partition(
     cluster: &Cluster<'_>,
-    code: &'static str,
+    kind: &'static Kind,
     problem: &str,
     links: &[Broken<'_>],
 ) -> Option<Finding> {
+    const LIST: &str = "To list each failing connection and its error";
+    let survey = cluster.survey;
     let (_, ends) = links.first()?;
     let all: Vec<_> = links.iter().map(|(description, _)| description.as_str()).collect();
     let problem = format!("{problem}: {}", all.join("; "));
@@ -150,34 +145,15 @@ fn partition(
     let is_shared = |name: &&&String| links.iter().all(|(_, ends)| ends.contains(name));
     let shared = ends.iter().filter(is_shared).min_by_key(|name| cluster.leads(name));
     if Cause::DnsLookup.is_in(&problem) {
-        let remedy = format!("{DNS_REMEDY}. To list each failing connection and its error");
-        return Some(Finding::warning(
-            code,
-            problem,
-            cluster.survey.remedy(remedy, cluster.command("status")),
-        ));
+        let step = survey.step(format!("{DNS_ADVICE}. {LIST}"), STATUS);
+        return Some(Finding::warning(kind, problem, step));
     }
-    let remedy = "repair the firewall rules or routes between these hosts";
-    Some(match shared {
-        Some(name) => {
-            let wait = cluster.survey.setting(Setting::Wait);
-            let remedy = format!("{remedy}, or move `{name}` to a new node started with {wait}");
-            Finding::warning(
-                code,
-                problem,
-                cluster.survey.remedy(remedy, cluster.replace_command(name)),
-            )
-            .on(name)
-        }
-        None => {
-            let remedy = format!("{remedy}. To list each failing connection and its error");
-            Finding::warning(
-                code,
-                problem,
-                cluster.survey.remedy(remedy, cluster.command("status")),
-            )
-        }
-    })
+    let Some(name) = shared else {
+        return Some(Finding::warning(kind, problem, survey.step(LIST, STATUS)));
+    };
+    let advice = format!("Or move `{name}` to a new node started with {}", survey.no_bootstrap());
+    let step = survey.step(advice, &cluster.replace_command(name));
+    Some(Finding::warning(kind, problem, step).on(name))
 }
 
 /// Whether `receiver` gets messages from `sender`; `None` if that is unknown.

@@ -9,12 +9,20 @@ use skiff::{Client, Consistency, NodeStanding, ReadError, Status};
 use skiff_kv::{Kv, Query};
 use tokio::task::JoinSet;
 
-use super::{Finding, Severity, Survey, cluster::Cluster, finding::is_explained};
+use super::{
+    Finding, Severity, Survey,
+    cluster::Cluster,
+    finding::is_explained,
+    table::{
+        CERTIFICATE_EXPIRING, DISK_LOW, Kind, MEMBER_NOT_READY, ONE_WAY_PARTITION, PARTITION,
+        STATUS, TLS_RELOAD_FAILED, TWO_INSTANCES,
+    },
+};
 
 /// The limit of `/readyz` for its read.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Findings that do not keep a member from reading.
-const UNRELATED: &[&str] = &["disk-low", "certificate-expiring", "tls-reload-failed"];
+const UNRELATED: &[Kind] = &[DISK_LOW, CERTIFICATE_EXPIRING, TLS_RELOAD_FAILED];
 
 /// Fills in [`Survey::failed_reads`].
 pub(crate) async fn probe_reads(client: &Client<Kv>, survey: &mut Survey) {
@@ -48,11 +56,10 @@ pub(crate) async fn probe_reads(client: &Client<Kv>, survey: &mut Survey) {
 /// Reports each member that is not ready, unless an earlier finding gives the cause.
 pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let mut causes = findings.clone();
-    causes.retain(|finding| !UNRELATED.contains(&finding.code));
+    causes.retain(|finding| !finding.is_any(UNRELATED));
     // These causes concern several members, and name none of them.
     let is_shared = |finding: &Finding| {
-        finding.code.ends_with("partition")
-            || finding.code == "two-instances"
+        finding.is_any(&[PARTITION, ONE_WAY_PARTITION, TWO_INSTANCES])
             || (finding.severity == Severity::Critical
                 && finding.node.as_ref().is_none_or(|name| cluster.leads(name)))
     };
@@ -65,13 +72,9 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             continue;
         }
         let Some(reason) = reason(cluster.survey, status) else { continue };
-        let remedy = cluster.survey.remedy(
-            "wait if the member is catching up. Otherwise check its log, its load and its round \
-             trip to the leader, and compare its indexes with the leader's",
-            cluster.command("status"),
-        );
+        let step = cluster.survey.step("To compare its indexes with the leader's", STATUS);
         let problem = format!("`{}` is not ready: {reason}", status.id);
-        findings.push(Finding::warning("member-not-ready", problem, remedy).on(&status.id));
+        findings.push(Finding::warning(&MEMBER_NOT_READY, problem, step).on(&status.id));
     }
 }
 

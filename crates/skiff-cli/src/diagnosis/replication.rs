@@ -10,6 +10,10 @@ use super::{
     cluster::{Cluster, Member, election_timeout_ms},
     finding::is_explained,
     remedy::{Command, Setting},
+    table::{
+        MEMBER_LAGGING, MEMBER_WAITING, ONE_WAY_PARTITION, PARTITION, REPLICA_DIVERGED,
+        STATE_MACHINE_STUCK, STATUS,
+    },
 };
 use crate::output::text::HumanDuration;
 
@@ -37,29 +41,22 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
             }
             None => format!("the state of `{name}` has diverged from the majority"),
         };
-        let rejoin = cluster.survey.setting(Setting::Rejoin);
-        let remedy = format!(
-            "find the cause, such as a program that differs between the members, a \
-             nondeterministic command or faulty memory. The node may have acknowledged writes that \
-             the others lack. If it still runs, and a restart with the right program does not help, \
-             remove it from the cluster. Then start it with its usual options and {rejoin}, which \
+        let program = cluster.survey.program_of(&[name]);
+        let rejoin = program.setting(Setting::Rejoin);
+        let advice = format!(
+            "If `{name}` still runs, and a restart with the right program does not help, remove it \
+             from the cluster. Then start it with its usual options and {rejoin}, which \
              quarantines its data and fetches the state from the others"
         );
-        findings.push(
-            Finding::critical(
-                "replica-diverged",
-                problem,
-                cluster.survey.remedy(remedy, Command::Serve("--rejoin")),
-            )
-            .on(name),
-        );
+        let step = cluster.survey.step_for(program, advice, Command::Serve("--rejoin"));
+        findings.push(Finding::critical(&REPLICA_DIVERGED, problem, step).on(name));
     }
     if let Some(found) = comparisons().find(|_| decided().next().is_none()) {
         findings.push(Finding::critical(
-            "replica-diverged",
+            &REPLICA_DIVERGED,
             found.to_string(),
-            cluster.survey.remedy(
-                "stop writing, and find the cause. Then back up each member, and restore the \
+            cluster.survey.step(
+                "No majority agrees, so stop writing now. Back up each member, and restore the \
                  cluster from the file with the correct state",
                 Command::OtherNodes("skiff backup FILE --local --nodes ADDRESS"),
             ),
@@ -68,7 +65,8 @@ pub(super) fn diverged(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 }
 
 pub(super) fn progress(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
-    let is_partitioned = findings.iter().any(|finding| finding.code.ends_with("partition"));
+    let is_partitioned =
+        findings.iter().any(|finding| finding.is_any(&[PARTITION, ONE_WAY_PARTITION]));
     let has_absent = cluster.members.iter().any(|member| !member.is_running);
     for member in cluster.members.iter().filter(|member| member.is_running) {
         let mut finding = member.status.and_then(|status| stuck(cluster, status));
@@ -97,11 +95,8 @@ fn stuck(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
          committed entries",
         status.applied, status.committed
     );
-    let remedy = "look for a blocked thread or disk on its host. Unless it is loading a snapshot, \
-                  stop the node and start it with its usual options";
-    let command = Command::Serve("");
-    let finding =
-        Finding::warning("state-machine-stuck", problem, cluster.survey.remedy(remedy, command));
+    let step = cluster.survey.step("To follow the applied index", STATUS);
+    let finding = Finding::warning(&STATE_MACHINE_STUCK, problem, step);
     Some(finding.critical_if(cluster.leads(name)))
 }
 
@@ -112,11 +107,12 @@ fn waiting(cluster: &Cluster<'_>, status: &Status) -> Option<Finding> {
             _ => None,
         })?;
     let problem = format!("`{}` is waiting: {reasons}", status.id);
-    let wait = cluster.survey.setting(Setting::Wait);
-    let remedy =
-        format!("resolve that condition, or replace the member with a node started with {wait}");
-    let command = cluster.replace_command(&status.id);
-    Some(Finding::warning("member-waiting", problem, cluster.survey.remedy(remedy, command)))
+    let advice = format!(
+        "To replace it, start an empty node with {} and run",
+        cluster.survey.no_bootstrap()
+    );
+    let step = cluster.survey.step(advice, &cluster.replace_command(&status.id));
+    Some(Finding::warning(&MEMBER_WAITING, problem, step))
 }
 
 fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
@@ -147,13 +143,13 @@ fn lagging(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Finding> {
         let size = HumanBytes(transfer.size);
         problem += &format!(", and has received {kept} of a snapshot of {size}");
     }
-    let rate = cluster.survey.setting(Setting::SnapshotRate);
-    let wait = cluster.survey.setting(Setting::Wait);
-    let remedy = format!(
-        "wait if the lag shrinks. If the member receives heartbeats but no entries, check the \
-         network's MTU: large packets may be dropped. Otherwise check the member's bandwidth and \
-         the leader's {rate}, or replace the member with a node started with {wait}"
+    let rate = cluster.survey.program_of(&[&leader.id]).setting(Setting::SnapshotRate);
+    let advice = format!(
+        "If the member receives heartbeats but no entries, large packets may be dropped. If it \
+         receives a snapshot, check the leader's {rate}. To replace the member, start an empty \
+         node with {} and run",
+        cluster.survey.no_bootstrap()
     );
-    let command = cluster.replace_command(member.name);
-    Some(Finding::warning("member-lagging", problem, cluster.survey.remedy(remedy, command)))
+    let step = cluster.survey.step(advice, &cluster.replace_command(member.name));
+    Some(Finding::warning(&MEMBER_LAGGING, problem, step))
 }

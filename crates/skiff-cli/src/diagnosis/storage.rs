@@ -12,7 +12,8 @@ use skiff::{
 use super::{
     Finding,
     cluster::Cluster,
-    remedy::{Command, Setting},
+    remedy::{Command, Step},
+    table::{DATA_MISSING, DELETE_KEY, DISK_FULL, DISK_LOW, DISK_SLOW},
 };
 use crate::output::text::HumanDuration;
 
@@ -26,7 +27,7 @@ pub(super) fn check(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
     // The members whose disks are full may not have responded.
     let refusal = cluster.survey.leader().and_then(|leader| leader.writes_refused.as_ref());
-    let is_cause = |finding: &&mut Finding| matches!(finding.code, "disk-full" | "data-missing");
+    let is_cause = |finding: &&mut Finding| finding.is_any(&[DISK_FULL, DATA_MISSING]);
     match (refusal, findings.iter_mut().find(is_cause)) {
         (Some(_), Some(cause)) => {
             *cause = cause.clone().critical_if(true);
@@ -50,12 +51,12 @@ fn lacks_space(status: &Status) -> bool {
 fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Finding> {
     Some(match problem {
         Problem::Unready { cause: UnreadyCause::FilesLost, reason } => Finding::critical(
-            "data-missing",
+            &DATA_MISSING,
             format!("`{name}` has lost its files: {reason}"),
-            cluster.survey.remedy(
-                "do not restart the node before you have a backup, because its memory may hold the \
-                 only copy. Then replace the node, or restore the backup if it is the only one",
-                cluster.command("backup FILE"),
+            cluster.survey.step(
+                "Then replace the node, or restore the backup if the node is the only member. To \
+                 take the backup",
+                &cluster.command("backup FILE"),
             ),
         ),
         Problem::DiskFull { reason } => {
@@ -75,20 +76,18 @@ fn space(cluster: &Cluster<'_>, name: &str, problem: Problem<'_>) -> Option<Find
             let total = HumanBytes(total);
             let problem =
                 format!("the disk of `{name}` is nearly full: {free} of {total} are free");
-            Finding { code: "disk-low", ..full(cluster, problem) }
+            Finding::warning(&DISK_LOW, problem, deletion(cluster))
         }
         _ => return None,
     })
 }
 
 fn full(cluster: &Cluster<'_>, problem: String) -> Finding {
-    let remedy = "enlarge the volume or remove other files from it; no restart is needed. If the \
-                  stored data fills it, delete large values";
-    Finding::warning(
-        "disk-full",
-        problem,
-        cluster.survey.remedy(remedy, Command::ServerOnly(cluster.command("delete KEY"))),
-    )
+    Finding::warning(&DISK_FULL, problem, deletion(cluster))
+}
+
+fn deletion(cluster: &Cluster<'_>) -> Step {
+    cluster.survey.step("If the stored data fills the volume, delete large values", DELETE_KEY)
 }
 
 fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option<Finding> {
@@ -101,22 +100,20 @@ fn speed(cluster: &Cluster<'_>, status: &Status, problem: Problem<'_>) -> Option
     };
     let name = &status.id;
     let is_alone = cluster.voters().count() == 1;
-    let remedy = "check the device, and stop other programs that use it";
-    let (remedy, command) = if is_alone {
-        (
-            format!("{remedy}. To move to a faster disk, restore a backup there"),
-            cluster.command("backup FILE").into(),
-        )
+    let survey = cluster.survey;
+    let step = if is_alone {
+        let advice = "To move to a faster disk, restore a backup there";
+        survey.step(advice, &cluster.command("backup FILE"))
     } else if cluster.leads(name) && status.priority > 0 {
-        let remedy = format!("{remedy}. Meanwhile, restart the node with a lower priority");
-        (remedy, Command::Serve("--priority 0"))
+        let advice = "Meanwhile, restart the node with a lower priority";
+        survey.step_for(survey.program_of(&[name]), advice, Command::Serve("--priority 0"))
     } else if cluster.leads(name) {
-        (format!("{remedy}. Meanwhile, let another voter lead"), cluster.command("transfer").into())
+        survey.step("Meanwhile, let another voter lead", &cluster.command("transfer"))
     } else {
-        let wait = cluster.survey.setting(Setting::Wait);
-        let remedy = format!("{remedy}. To move to a faster disk, start a node there with {wait}");
-        (remedy, cluster.replace_command(name).into())
+        let advice =
+            format!("To move to a faster disk, start a node there with {}", survey.no_bootstrap());
+        survey.step(advice, &cluster.replace_command(name))
     };
     let problem = format!("the disk of `{name}` is slow: {evidence}");
-    Some(Finding::warning("disk-slow", problem, cluster.survey.remedy(remedy, command)))
+    Some(Finding::warning(&DISK_SLOW, problem, step))
 }

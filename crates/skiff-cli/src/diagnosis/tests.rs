@@ -1,5 +1,7 @@
 //! Situations that are too brief or too rare to induce. `tests/it/doctor.rs` induces the others.
 
+mod manual;
+
 use clap::Parser as _;
 use serde_json::{Value, json};
 
@@ -22,6 +24,7 @@ fn healthy(names: &[&str]) -> Vec<Value> {
             "id": own, "node": own, "address": own, "instance": "1", "standing": "member",
             "state": if *own == "a" { "leader" } else { "follower" }, "leader": "a", "term": 2,
             "committed": 50, "durable": 50, "tolerates": (names.len() - 1) / 2,
+            "server": true,
             "version": "0.9.0", "uptime_ms": 60_000, "peers": peers.collect::<Vec<_>>(),
             "members": names.iter().map(member).collect::<Vec<_>>(),
         })
@@ -45,27 +48,44 @@ fn surveyed(change: impl FnOnce(&mut Vec<Value>)) -> Survey {
     Survey { taken_at: NOW, nodes, flags, ..Survey::default() }
 }
 
-/// Diagnoses that survey, and checks that the program accepts each command.
+/// The survey, with `server` as the program that each node reports.
+fn with_program(mut survey: Survey, server: Option<bool>) -> Survey {
+    for status in survey.nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+        status.server = server;
+    }
+    survey
+}
+
+/// Diagnoses that survey, and checks that the program accepts each command. Also checks that other
+/// programs in the same situation get none of the server's flags and commands.
 fn findings(change: impl FnOnce(&mut Vec<Value>)) -> Vec<Finding> {
     let survey = surveyed(change);
     let findings = diagnose(&survey);
+    let library = with_program(survey, Some(false));
+    let mut of_others = diagnose(&library);
+    of_others.extend(diagnose(&with_program(library.clone(), None)));
     let flags = "--nodes a:1 --group 7".to_owned();
-    let of_group = diagnose(&Survey { flags, group: Some(7), ..survey });
-    for finding in &of_group {
-        assert!(
-            !finding.remedy.contains("--no-bootstrap") && !finding.command.contains("skiff serve")
-        );
+    of_others.extend(diagnose(&Survey { flags, group: Some(7), ..library }));
+    for Finding { remedy, command, .. } in &of_others {
+        let text = format!("{remedy}: {command}");
+        for word in ["skiff serve", "systemctl", "--no-bootstrap", "--rejoin", "--snapshot-rate"] {
+            assert!(!text.contains(word), "{text}");
+        }
     }
     for command in findings
         .iter()
-        .chain(&of_group)
+        .chain(&of_others)
         .filter_map(|finding| finding.command.strip_prefix("skiff "))
     {
         let words = command.split(' ').map(|word| match word {
-            "MS" => "500",
+            "MS" | "INDEX" => "500",
             _ if word.contains("ADDRESS") => "b:1",
             _ => word,
         });
+        // The parser alone does not read the file, which supplies the required options.
+        let from_file: &[&str] =
+            if command.contains("--config") { &["--data-dir", "data"] } else { &[] };
+        let words = words.chain(from_file.iter().copied());
         if let Err(error) = Cli::try_parse_from(["skiff"].into_iter().chain(words)) {
             panic!("{command}: {error}");
         }
@@ -213,7 +233,7 @@ fn an_old_member_of_an_upgraded_cluster_needs_only_a_restart() {
     let found = diagnose(&with_old_nodes(&["c"]));
     let [finding] = &found[..] else { panic!("{found:?}") };
     assert_eq!((finding.code, finding.severity), ("old-release", Severity::Warning));
-    assert!(finding.remedy.starts_with("restart only `c`"), "{finding:?}");
+    assert!(finding.remedy.starts_with("upgrade the node. Restart only `c`"), "{finding:?}");
 }
 
 #[test]
@@ -302,6 +322,48 @@ fn short_timeouts_are_reported_with_their_flags() {
     assert_eq!(finding.code, "timeouts-too-short");
     assert!(finding.command.starts_with("skiff serve"), "{finding:?}");
     assert!(finding.command.contains("--min-election-timeout-ms"), "{finding:?}");
+}
+
+#[test]
+fn every_repeated_condition_keeps_the_nodes_remedy() {
+    for kind in table::TABLE {
+        if !matches!(kind.source, table::Source::Condition(_)) {
+            continue;
+        }
+        let condition = kind.entry.condition_with("a problem", "A detail");
+        let found = findings(|all| all[1]["conditions"] = json!([condition]));
+        let [finding] = &found[..] else { panic!("{found:?}") };
+        assert_eq!(finding.code, kind.code);
+        assert_eq!(finding.remedy, condition.remedy);
+    }
+}
+
+#[test]
+fn the_servers_command_is_only_for_the_member_that_runs_the_server() {
+    let found = findings(|all| {
+        all[1]["server"] = json!(false);
+        all[1]["standing"] = json!("differs");
+        all[2]["standing"] = json!("differs");
+    });
+    assert_eq!(found[0].command, "skiff status --nodes a:1");
+    assert!(found[0].remedy.contains("`rejoin()`"), "{found:?}");
+    assert_eq!(found[1].command, "skiff serve --data-dir DATA_DIR --rejoin");
+}
+
+/// Release 0.1.3 does not report its program.
+#[test]
+fn a_node_that_reports_no_program_runs_that_of_the_upgraded_nodes() {
+    let command = |upgraded: bool| {
+        let found = findings(|all| {
+            all.iter_mut().for_each(|status| status["server"] = Value::Null);
+            all[0]["server"] = json!(upgraded);
+            all[0]["version"] = json!("0.10.0");
+        });
+        assert!(found[0].remedy.contains("stop `b`, `c` "), "{found:?}");
+        found[0].command.clone()
+    };
+    assert_eq!(command(true), "skiff serve --data-dir DATA_DIR");
+    assert_eq!(command(false), "skiff status --nodes a:1");
 }
 
 #[test]

@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 
 use skiff::Status;
 
-use super::{Finding, Refusal, Survey, SurveyedNode, cluster::Cluster, remedy::Command};
+use super::{
+    Finding, Refusal, Survey, SurveyedNode,
+    cluster::Cluster,
+    remedy::Command,
+    table::{MIXED_VERSIONS, OLD_RELEASE},
+};
 use crate::output::text::names;
 
 /// Ordered from old to new.
@@ -33,10 +38,10 @@ pub(super) fn old_cluster(survey: &Survey) -> Option<Finding> {
          of this release cannot work with that release either",
         addresses.join(", ")
     );
-    let remedy = "upgrade through 0.1.3, one node at a time, or stop all nodes and start them with \
-                  this release. To see whether the old nodes serve, use their own program";
+    let advice = "Go through 0.1.3, one node at a time, or stop all nodes and start them with this \
+                  release. To see whether the old nodes serve, use their own program";
     let command = Command::SameNodes("OLD_SKIFF status");
-    Some(Finding::critical("old-release", problem, survey.remedy(remedy, command)))
+    Some(Finding::critical(&OLD_RELEASE, problem, survey.step(advice, command)))
 }
 
 /// The old members of a cluster that a newer node leads.
@@ -45,11 +50,11 @@ pub(super) fn old_members(survey: &Survey, findings: &mut Vec<Finding>) {
         let name = node.name.as_ref().unwrap_or(&node.address);
         let problem =
             format!("`{name}` runs a release before 0.1.3, which this release cannot work with");
-        let remedy = format!(
-            "restart only `{name}`, with the leader's version of the program and the usual options"
+        let advice = format!(
+            "Restart only `{name}`, with the leader's version of the program and the usual options"
         );
-        let remedy = survey.remedy(remedy, Command::Serve(""));
-        findings.push(Finding::warning("old-release", problem, remedy).on(name));
+        let step = survey.step(advice, Command::Serve(""));
+        findings.push(Finding::warning(&OLD_RELEASE, problem, step).on(name));
     }
 }
 
@@ -68,17 +73,15 @@ pub(super) fn check(cluster: &Cluster<'_>) -> Option<Finding> {
     });
     let all = all.collect::<Vec<_>>().join("; ");
     versions.pop_last();
-    let remedy = format!(
-        "finish the upgrade. One at a time, stop {} and start the new program with the usual \
-         options",
-        names(versions.values().flatten().copied())
+    let older: Vec<_> = versions.into_values().flatten().collect();
+    let program = cluster.survey.program_of(&older);
+    let advice = format!(
+        "One at a time, stop {} and start the new program with the usual options",
+        names(older)
     );
+    let step = cluster.survey.step_for(program, advice, Command::Serve(""));
     let problem = format!("the members run different versions: {all}");
-    Some(Finding::warning(
-        "mixed-versions",
-        problem,
-        cluster.survey.remedy(remedy, Command::Serve("")),
-    ))
+    Some(Finding::warning(&MIXED_VERSIONS, problem, step))
 }
 
 impl<'a> Version<'a> {

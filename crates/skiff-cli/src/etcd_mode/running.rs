@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Context;
 use skiff::{
-    Builder, Condition, Impact, Node, NodeStanding, Status, storage::StoreError, transport::Cause,
+    Builder, Condition, Node, NodeStanding, Status, storage::StoreError, transport::Cause,
 };
 use skiff_etcd::{DirectoryImport, Store};
 use tokio::time::sleep;
@@ -20,10 +20,9 @@ use super::{
     directory::{self, Found},
     stored::rename_waiting_node,
 };
-use crate::{config::Serve, error::Failure, etcd_layout::Layout};
+use crate::{config::Serve, diagnosis::ETCD_MOVE_WAITING, error::Failure, etcd_layout::Layout};
 
 const REPORTER: &str = "etcd's directory";
-const WAITING: &str = "etcd-move-waiting";
 /// Members that start together have usually agreed within this time.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -133,13 +132,13 @@ fn waiting(status: &Status, is_importing: bool) -> Option<Condition> {
     if let Some(etcd) = dialled.find(|error| Cause::OtherProtocol.is_in(&error.reason)) {
         let problem =
             format!("etcd still runs at {}, and Skiff cannot join a cluster of etcd", etcd.address);
-        let remedy = "either start etcd here again, which needs no repair; or move all members: let \
-                      etcd run on each, stop them together, and start Skiff on each";
-        return Some(Condition::new(WAITING, Impact::Unready, problem, remedy));
+        let detail = "Starting etcd needs no repair. To move the members, let etcd run on each, \
+                      stop them together, and start Skiff on each";
+        return Some(ETCD_MOVE_WAITING.condition_with(problem, detail));
     }
     let problem = "the import waits until every voter of etcd runs Skiff, with the same data";
-    let remedy = "start Skiff on the other members, or start etcd here again. If a host is gone for \
+    let detail = "To finish the move, start Skiff on the other members. If a host is gone for \
                   good, restore a snapshot with an `--initial-cluster` that lists only the hosts \
                   that exist";
-    is_importing.then(|| Condition::new(WAITING, Impact::Unready, problem, remedy))
+    is_importing.then(|| ETCD_MOVE_WAITING.condition_with(problem, detail))
 }

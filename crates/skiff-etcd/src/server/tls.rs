@@ -6,7 +6,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use rustls::pki_types::CertificateDer;
 use skiff::{
-    Address, Condition, Impact, Node,
+    Address, Node,
     tls::{Der, Identity, Role, explain_unsupported},
 };
 use tokio::{
@@ -18,7 +18,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use self::credentials::{Credentials, Sources, read_server, read_trust};
-use crate::{Config, ConfigError, Scheme, Store};
+use crate::{Config, ConfigError, Scheme, Store, catalog};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the certificate of an open connection is checked for expiry.
@@ -138,9 +138,7 @@ impl Security {
             };
             let problem =
                 format!("new etcd TLS files rejected; keeping the previous ones: {error}");
-            let code = "etcd-tls-reload-failed";
-            let remedy = "correct them before a restart";
-            rejected = Some(Condition::new(code, Impact::Warning, problem, remedy));
+            rejected = Some(catalog::TLS_RELOAD_FAILED.condition(problem));
         }
         std::future::pending().await
     }

@@ -2,15 +2,13 @@
 
 use std::{mem, time::Duration};
 
-use skiff::{Condition, Impact, NodeStanding, Status};
+use skiff::{Condition, Impact, NodeStanding, Status, internal::catalog::TWO_INSTANCES};
 use tokio::{sync::watch, time::timeout};
 use tonic::Code;
 
-use super::{Backend, Service, telemetry::CORRUPT};
-use crate::{error::Error, proto::AlarmType};
+use super::{Backend, Service};
+use crate::{catalog::ALARM_CORRUPT, error::Error, proto::AlarmType};
 
-/// The code of the node's condition for another instance of its cluster.
-const TWO_INSTANCES: &str = "two-instances";
 /// Calls that need a leader fail after this long without one. An ordinary election is shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -33,7 +31,10 @@ impl State {
 }
 
 fn is_split(status: &Status) -> bool {
-    status.conditions.iter().any(|one| one.code == TWO_INSTANCES && one.impact == Impact::Unready)
+    status
+        .conditions
+        .iter()
+        .any(|one| one.code == TWO_INSTANCES.code && one.impact == Impact::Unready)
 }
 
 #[derive(Debug)]
@@ -163,7 +164,8 @@ impl Service {
         }
         // The condition for the `CORRUPT` alarm is updated only periodically, so that alarm is read
         // from the store below.
-        let fails = |one: &&Condition| one.impact == Impact::Unready && one.code != CORRUPT;
+        let fails =
+            |one: &&Condition| one.impact == Impact::Unready && one.code != ALARM_CORRUPT.code;
         if let Some(condition) = conditions.iter().find(fails).filter(|_| !is_serializable) {
             return Err(condition.to_string());
         }

@@ -5,12 +5,10 @@
 //! port restricts its clients. As in etcd, such a port cannot tell a member from an impostor, and a
 //! condition says so.
 
-use skiff::{Address, Condition, Impact, Node, StateMachine, internal::MembersOnly, tls::Mode};
+use skiff::{Address, Condition, Node, StateMachine, internal::MembersOnly, tls::Mode};
 
 use super::Settings;
-use crate::Store;
-
-const CODE: &str = "etcd-peer-port-open";
+use crate::{Store, catalog};
 
 /// Whether any process that reaches the peer port can connect without a certificate.
 fn accepts_plaintext(node: &Node<Store>) -> bool {
@@ -44,15 +42,16 @@ pub(super) fn condition(
     } else {
         return None;
     };
-    let (opening, remedy) = if accepts_plaintext(node) {
+    let (opening, detail) = if accepts_plaintext(node) {
         (
             "the peer port accepts plaintext connections",
-            "start the nodes with `--peer-cert-file`, `--peer-key-file` and `--peer-trusted-ca-file`",
+            "Start the nodes with `--peer-cert-file`, `--peer-key-file` and \
+             `--peer-trusted-ca-file`",
         )
     } else if settings.trusts_whole_peer_ca && store.requires_login() {
         (
             "the peer port accepts any certificate of the peers' CA for servers and clients",
-            "name the members' certificates with `--peer-cert-allowed-cn` or \
+            "Name those certificates with `--peer-cert-allowed-cn` or \
              `--peer-cert-allowed-hostname`",
         )
     } else {
@@ -60,5 +59,5 @@ pub(super) fn condition(
     };
     let problem =
         format!("{protection}, but {opening}, so an attacker there could pose as a member");
-    Some(Condition::new(CODE, Impact::Warning, problem, remedy))
+    Some(catalog::PEER_PORT_OPEN.condition_with(problem, detail))
 }

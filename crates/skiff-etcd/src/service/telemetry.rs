@@ -5,16 +5,15 @@
 use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
-use skiff::{Condition, Impact, Role};
+use skiff::{Condition, Role};
 use tokio::time::sleep;
 
 use super::{
     Backend, Settings, VERSION, call_metrics::described_counter, peer_port, roster::Roster,
 };
-use crate::{OptionNames, Store, proto::AlarmType, store::DEFAULT_QUOTA};
+use crate::{OptionNames, Store, catalog, proto::AlarmType, store::DEFAULT_QUOTA};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-pub(super) const CORRUPT: &str = "etcd-alarm-corrupt";
 
 pub(super) async fn run(backend: &Backend, settings: &Settings) {
     describe_gauge!("etcd_server_version", "1, with the release whose API is served as a label");
@@ -115,31 +114,28 @@ async fn follow_store(backend: &Backend, settings: &Settings) {
 }
 
 fn conditions(store: &Store, quota: u64, settings: &Settings) -> Vec<Condition> {
-    const DISARM: &str = "remove its cause, then run `etcdctl alarm disarm`";
     let alarms = store.alarms();
     let used = store.used_bytes();
     let mut conditions = Vec::new();
     if alarms.is_raised(AlarmType::Corrupt) {
         let problem = "the etcd alarm CORRUPT is raised, so reads and writes are refused";
-        conditions.push(Condition::new(CORRUPT, Impact::Unready, problem, DISARM));
+        conditions.push(catalog::ALARM_CORRUPT.condition(problem));
     }
     if alarms.is_raised(AlarmType::Nospace) {
         let problem = "the etcd alarm NOSPACE is raised, so writes are refused";
-        conditions.push(Condition::new("etcd-alarm-nospace", Impact::Degraded, problem, DISARM));
+        conditions.push(catalog::ALARM_NOSPACE.condition(problem));
     }
-    let (code, impact, state) = if alarms.is_full() {
-        ("etcd-quota-reached", Impact::Degraded, "reached, so writes are refused")
+    let (entry, state) = if alarms.is_full() {
+        (catalog::QUOTA_REACHED, "reached, so writes are refused")
     } else if used >= quota - quota / 5 {
-        ("etcd-quota-low", Impact::Warning, "nearly reached")
+        (catalog::QUOTA_LOW, "nearly reached")
     } else {
         return conditions;
     };
     let problem = format!("the etcd quota is {state}: {used} of {quota} bytes are used");
     let OptionNames { quota: quota_option, retention } = settings.option_names;
-    let remedy = format!(
-        "delete keys and run `etcdctl compact REVISION`, or raise `{quota_option}`. `{retention}` \
-         compacts automatically"
-    );
-    conditions.push(Condition::new(code, impact, problem, remedy));
+    let detail =
+        format!("`{quota_option}` sets the quota, and `{retention}` compacts automatically");
+    conditions.push(entry.condition_with(problem, &detail));
     conditions
 }

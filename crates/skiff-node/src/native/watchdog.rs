@@ -3,7 +3,7 @@
 
 use std::{future::pending, time::Duration};
 
-use skiff::{Condition, Impact, Node, Role};
+use skiff::{Node, Role, internal::catalog};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::{job::Job, link::Link, machine::Machine, profile::Profile};
@@ -62,9 +62,9 @@ impl<P: Profile> Watchdog<P> {
         if is_stuck {
             let problem = "a whileLeader run has not settled within options.stallTimeout after its \
                            signal aborted, so the task cannot run again on this node";
-            let remedy = "restart the process; pass the signal to everything that the task awaits, \
-                          or raise stallTimeout";
-            conditions.push(Condition::new("leader-task-stuck", Impact::Warning, problem, remedy));
+            let detail =
+                "Pass the signal to everything that the task awaits, or raise stallTimeout";
+            conditions.push(catalog::LEADER_TASK_STUCK.condition_with(problem, detail));
         }
         self.node.report("whileLeader", conditions);
         self.report();

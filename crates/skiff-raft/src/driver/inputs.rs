@@ -79,6 +79,10 @@ impl Driver {
                 self.telemetry.report(source, conditions);
                 self.publish_status();
             }
+            Message::RunByServer => {
+                self.is_server = true;
+                self.publish_status();
+            }
             Message::Accepted(connection) => self.network.accept(connection),
         }
     }

@@ -17,7 +17,7 @@ use skiff_replica::{Input, Instant, Notice, Replica, Term};
 use tokio::sync::watch;
 
 use super::mailbox::Mailbox;
-use crate::{Condition, Impact, clock::nanos};
+use crate::{Condition, clock::nanos, condition::catalog};
 
 /// The longest wait for a run if the stall timeout is off.
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
@@ -188,8 +188,8 @@ impl LeaderTasks {
         }
         let problem = "a run of a leader task has outlasted its leadership by the stall timeout, so \
                        the task cannot run again on this node";
-        let remedy = "restart the process; move blocking work out of the task, and keep polling \
-                      the future of `while_leader`";
-        vec![Condition::new("leader-task-stuck", Impact::Warning, problem, remedy)]
+        let detail =
+            "Move blocking work out of the task, and keep polling the future of `while_leader`";
+        vec![catalog::LEADER_TASK_STUCK.condition_with(problem, detail)]
     }
 }

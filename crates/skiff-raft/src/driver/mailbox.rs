@@ -149,6 +149,8 @@ pub(crate) enum Message {
     Notice(Notice),
     /// The application's conditions from one source.
     Conditions(String, Vec<crate::Condition>),
+    /// The application is the `skiff` server.
+    RunByServer,
     /// The application serves the calls to this leader from now on.
     ServeLeaderCalls(LeaderCallSender),
     /// The free space of the host's disk has changed.

@@ -206,6 +206,7 @@ impl Driver {
             quota_used_bytes: self.publisher.quota_usage(),
             memory_bytes: with_process.then(|| self.memory.measure(self.now)).flatten(),
             recent_commit_us: self.telemetry.metrics().recent_commit_us(),
+            server: Some(self.is_server),
             group: self.replica.group(),
             asleep: self.replica.is_asleep(),
             tls: with_process.then(|| self.network.transport().tls_status()).flatten(),

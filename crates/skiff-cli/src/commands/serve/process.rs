@@ -4,12 +4,13 @@ use std::{convert::Infallible, future::pending, path::Path, time::Duration};
 
 use indicatif::HumanBytes;
 use metrics::{describe_gauge, gauge};
-use skiff::{Condition, Impact, Node, Snapshots};
+use skiff::{Condition, Node, Snapshots};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     clock,
     commands::backup::archive::Archive,
+    diagnosis::MEMORY_LOW,
     platform::{self, MemoryLimit},
     status_page::node_source::CurrentNode,
 };
@@ -62,8 +63,7 @@ fn shortage(&MemoryLimit { name, used, limit }: &MemoryLimit) -> Option<Conditio
         let problem = format!(
             "the process uses {used} of {limit}, {name}; installing a snapshot can take twice as much"
         );
-        let remedy = "raise the limit, delete data, or restart a key-value store with `--engine redb`";
-        Condition::new("memory-low", Impact::Warning, problem, remedy)
+        MEMORY_LOW.condition(problem)
     })
 }
 

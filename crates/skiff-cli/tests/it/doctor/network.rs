@@ -24,6 +24,7 @@ fn an_unreachable_advertised_address_is_named_and_is_no_outage() {
         let finding = only(&["--nodes", &nodes], "address-unreachable");
         assert_eq!(finding.node.as_deref(), Some("n2"));
         assert!(finding.problem.contains(&wrong), "{finding:?}");
+        assert!(finding.command.starts_with("skiff serve"), "{finding:?}");
     }
     let flags = ["--nodes", &cluster.nodes(), "--timeout", "30s"];
     let _is_retried = (0..10).any(|_| cluster.run(&["transfer", "--to", "n2"]).status.success());

@@ -11,14 +11,14 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use skiff::{
-    Condition, Impact, Tls,
+    Condition, Tls,
     tls::{
         Der, Mode, TlsError, Trust,
         handshake::{client_verifier, provider, root_store, server_config_with_suites},
     },
 };
 
-use crate::{Config, ConfigError, TlsPolicy};
+use crate::{Config, ConfigError, TlsPolicy, catalog};
 
 type Verifier = Arc<dyn ClientCertVerifier>;
 
@@ -72,7 +72,6 @@ impl Credentials {
 
     /// The conditions of the files from the options. The node reports those of its own files.
     pub(super) fn conditions(&self, config: &Config) -> impl Iterator<Item = Condition> + use<> {
-        const OWN: [&str; 2] = ["etcd-certificate-expired", "etcd-certificate-expiring"];
         let Sources { server, trust, .. } = &self.sources;
         let mut conditions = Vec::new();
         let describe = |certificate: &Vec<u8>| {
@@ -82,21 +81,18 @@ impl Credentials {
         };
         let (own, issuers) =
             server.chain.split_first().filter(|_| config.cert_file.is_some()).unzip();
-        let remedy = "replace it in `--cert-file` or `--trusted-ca-file`; no restart is needed";
-        let own = own.and_then(describe);
-        conditions.extend(own.and_then(|own| Condition::of_certificate(&own, OWN, remedy)));
-        // Clients may have another path, or belong to another CA.
+        let codes = [catalog::CERTIFICATE_EXPIRED.code, catalog::CERTIFICATE_EXPIRING.code];
+        let expiry = |certificate| {
+            Condition::of_certificate(&certificate, codes, catalog::CERTIFICATE_EXPIRED.remedy)
+        };
+        conditions.extend(own.and_then(describe).and_then(expiry));
         for ca in issuers.unwrap_or_default().iter().chain(&trust.authorities).filter_map(describe)
         {
-            let found = Condition::of_certificate(&ca, ["etcd-ca-expiring"; 2], remedy);
-            conditions.extend(found.map(|mut condition| {
-                condition.impact = Impact::Warning;
-                condition
-            }));
+            conditions.extend(expiry(ca).map(|it| catalog::CA_EXPIRING.condition(it.problem)));
         }
         for ca in self.trust.revoked().iter().filter(|_| config.trusted_ca_file.is_some()) {
             let problem = format!("the CA `{}` is revoked, so its clients are refused", ca.subject);
-            conditions.push(Condition::new("etcd-ca-revoked", Impact::Warning, problem, remedy));
+            conditions.push(catalog::CA_REVOKED.condition(problem));
         }
         conditions.into_iter()
     }

@@ -9,7 +9,9 @@ use tokio::{
 };
 
 use super::hold::Loss;
-use crate::{Condition, FeedError, Impact, driver::mailbox::Message, startup::RunningNode};
+use crate::{
+    Condition, FeedError, condition::catalog, driver::mailbox::Message, startup::RunningNode,
+};
 
 /// A relay is stuck after this time without progress.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -122,7 +124,7 @@ impl<'a> Stalls<'a> {
     fn describe(&self, cause: Cause) -> Condition {
         let name = self.name;
         let command = |index: Index| format!("`skiff hold move {name:?} {index}`");
-        let (problem, remedy) = match cause {
+        let (problem, detail) = match cause {
             Cause::Receiver { key, index, error } => (
                 format!(
                     "the item {key} is not delivered after a minute: {}",
@@ -130,31 +132,31 @@ impl<'a> Stalls<'a> {
                 ),
                 match index.map(command) {
                     Some(skip) => {
-                        format!("fix the receiver, or skip that command's items with {skip}")
+                        format!("Fix the receiver, or skip that command's items with {skip}")
                     }
-                    None => "fix the receiver, and give its calls a timeout".to_owned(),
+                    None => "Fix the receiver, and give its calls a timeout".to_owned(),
                 },
             ),
             Cause::Feed { error, through: Some(through) } => (
                 error,
                 format!(
-                    "start a member that can read those entries, or skip their items with {}",
+                    "Start a member that can read those entries, or skip their items with {}",
                     command(through)
                 ),
             ),
             Cause::Feed { error, through: None } => {
-                (error, "run `skiff doctor`, and fix its other findings".to_owned())
+                (error, "Run `skiff doctor`, and fix its other findings".to_owned())
             }
             Cause::Loss { problem, through } => (
                 problem,
                 format!(
-                    "compare the receiver with the state, send what it lacks, and continue with {}",
+                    "Compare the receiver with the state, send what it lacks, and continue with {}",
                     command(through)
                 ),
             ),
         };
         let problem = format!("the relay {name:?} is stuck: {problem}");
-        Condition::new("relay-stuck", Impact::Warning, problem, remedy)
+        catalog::RELAY_STUCK.condition_with(problem, &detail)
     }
 
     fn publish(&self, condition: Option<Condition>) {
