@@ -105,6 +105,22 @@ impl Host {
     /// [invitation](Admission::Invitation), and the [priority](Builder::priority) is a hash of the
     /// group and the host, from 1 to 65,536, which spreads the leaders evenly. The heartbeat
     /// interval is 300 ms and the election timeout 1 to 2 s, since a host may have thousands awake.
+    ///
+    /// The options of the [host](HostBuilder), such as `listen` and `tls`, fail here with
+    /// [`OptionsError::HostOption`](crate::OptionsError::HostOption). The exception is storage: a
+    /// group may have its own [`data_dir`](Builder::data_dir) or
+    /// [`persistence`](Builder::persistence), and then does not use the journal. The host does not
+    /// know such a group once it has stopped. Keep your own list of such groups, start each
+    /// yourself, and delete a removed replica's storage yourself.
+    ///
+    /// All members of a group must be on hosts. A standalone node that meets a host reports
+    /// [`Refusal::Host`](crate::Refusal::Host), and the group reports `no_group` in its
+    /// `connection_errors`.
+    ///
+    /// State machines run on a shared pool of threads, apart from the threads that run Raft. A
+    /// state machine that panics stops only its own group. A state machine that blocks keeps a
+    /// thread, and the pool adds another, up to 256. The routine events of a group are logged at
+    /// the debug level.
     pub fn group(&self, group: u64) -> Builder {
         let [low, high, ..] = xxh3_64_with_seed(self.id().as_bytes(), group).to_le_bytes();
         Builder::hosted(Group { host: Arc::clone(&self.0), number: group, supervision: None })
@@ -138,6 +154,10 @@ impl Host {
     }
 
     /// Deletes the data of a stopped replica that was removed from its group, or never joined it.
+    ///
+    /// The copies that a rejoin or a recovery has quarantined remain in the host's directory, for
+    /// group 7 as `aside/7-*`. A group with its own `data_dir` or `persistence` counts as
+    /// [unknown](HostError::UnknownGroup).
     ///
     /// # Errors
     ///
@@ -178,6 +198,77 @@ impl Host {
     /// Stores a copy of a stopped node's data directory, such as a
     /// [restored](crate::backup::restore) one, as the replica of a group. The node must have the
     /// host's name and cluster name, and must not run again.
+    ///
+    /// The host's volume needs temporary space for a copy of the directory, in addition to the
+    /// imported replica. Even the directory of a small backup has a log segment of 16 MiB.
+    ///
+    /// This program returns a group on two hosts to a backup:
+    ///
+    /// ```
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{
+    ///     At, Consistency, Host, StateMachine,
+    ///     backup::{self, Restore},
+    /// };
+    ///
+    /// #[derive(Clone, Default, Serialize, Deserialize)]
+    /// struct Counter(u64);
+    ///
+    /// impl StateMachine for Counter {
+    ///     type Command = u64;
+    ///     type Response = u64;
+    ///
+    ///     fn apply(&mut self, amount: u64, _: At) -> u64 {
+    ///         self.0 = self.0.wrapping_add(amount);
+    ///         self.0
+    ///     }
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let dir = tempfile::tempdir()?;
+    ///     let file = dir.path().join("group-7.backup");
+    ///     let start_host = |name: &str| {
+    ///         Host::builder().id(name).listen("127.0.0.1:0").data_dir(dir.path().join(name)).start()
+    ///     };
+    ///     let a = start_host("a").await?;
+    ///     let b = start_host("b").await?;
+    ///     let group_7 = |host: &Host| host.group(7).state_machine(Counter::default());
+    ///
+    ///     // Group 7 runs on both hosts. It counts to 5, is backed up, and then counts to 105.
+    ///     let old_a = group_7(&a).bootstrap().start().await?;
+    ///     let old_b = group_7(&b).forbid_bootstrap().start().await?;
+    ///     old_a.replayed().await?;
+    ///     old_a.add_voter(b.address()).await?;
+    ///     old_a.command(5_u64).await?;
+    ///     old_a.backup(&file).await?;
+    ///     old_a.command(100_u64).await?;
+    ///
+    ///     // 1. Restore once, under the name of host `a`.
+    ///     let restored = dir.path().join("restored");
+    ///     let options = Restore { name: "a".into(), address: a.address().into(), cluster: None };
+    ///     backup::restore::<Counter>(&file, &restored, &options)?;
+    ///
+    ///     // 2. Stop and delete the old replica on every host.
+    ///     for (host, node) in [(&b, old_b), (&a, old_a)] {
+    ///         node.stop().await?;
+    ///         host.force_delete(7).await?;
+    ///     }
+    ///
+    ///     // 3. Import on host `a` only.
+    ///     a.import(7, &restored).await?;
+    ///     let new_a = group_7(&a).forbid_bootstrap().start().await?;
+    ///     new_a.replayed().await?;
+    ///
+    ///     // 4. Start an empty replica on each other host, and add it.
+    ///     let new_b = group_7(&b).forbid_bootstrap().start().await?;
+    ///     new_a.add_voter(b.address()).await?;
+    ///     assert_eq!(new_b.read(Consistency::Linearizable, |counter| counter.0).await?, 5);
+    ///
+    ///     b.stop().await?;
+    ///     Ok(a.stop().await?)
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

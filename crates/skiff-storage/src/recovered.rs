@@ -22,6 +22,7 @@ pub struct Recovered {
     /// The first index and the term of each run of entries after `base`, in ascending order.
     pub terms: Vec<(Index, Term)>,
     /// The membership entries after `base`, ascending.
+    /// The node needs the newest membership before it reads any entry.
     pub memberships: Vec<(Index, Membership)>,
     /// The time of the last entry; zero if the log is empty.
     pub last_time: LogTime,

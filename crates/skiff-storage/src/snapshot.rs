@@ -72,6 +72,10 @@ pub struct SnapshotInfo {
 ///
 /// A store keeps the two newest snapshots and the cluster's initial snapshot at index 1.
 ///
+/// A new snapshot must atomically replace an existing snapshot at the same position, and may be
+/// empty. For example, a node may replace its full snapshot at index 100 by a *stub*, an empty
+/// snapshot at the same index.
+///
 /// A store that wraps another must also forward [`remove_initial`](Self::remove_initial), whose
 /// default removes nothing.
 pub trait SnapshotStore: Send + Sync {
@@ -85,6 +89,9 @@ pub trait SnapshotStore: Send + Sync {
     fn create(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, StoreError>;
 
     /// Opens the snapshot at `position`. Verifies its header but not its content. May block.
+    ///
+    /// A node opens its newest snapshot about once a second, to notice if it is missing, so this
+    /// method should be cheap.
     ///
     /// # Errors
     ///

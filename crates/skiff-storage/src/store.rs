@@ -85,6 +85,12 @@ pub trait LogStore: Send {
     /// - A write that fails with a [recoverable](StoreError::is_recoverable) error has no effect,
     ///   and the writes queued behind it fail too. Any other failure of the medium is final.
     ///
+    /// For example, suppose that the log ends with entries 8 and 9 of term 2. One write truncates
+    /// the log from index 8, appends a new entry 8 of term 3, and stores term 3. After a crash, the
+    /// log may be unchanged, end at entry 7, or end with the new entry 8. The log must never hold
+    /// the new entry 8 followed by the old entry 9. If the new entry 8 survives while the stored
+    /// term is still 2, `load` returns term 3 and no vote.
+    ///
     /// Never blocks on a disk: a store that needs one returns [`Written::Later`] and calls `done`
     /// from its own thread.
     ///
@@ -119,6 +125,8 @@ pub trait LogStore: Send {
     ///
     /// The default keeps the history in memory. After a restart, a feed then reports a gap for the
     /// session commands and items up to the checkpoint or snapshot that the node started from.
+    /// For example, after a restart from a snapshot at index 100, a consumer at index 90 gets a gap
+    /// instead of the item that entry 95 emitted. The history in memory also grows with the log.
     fn feed(&self) -> Arc<dyn FeedStore> {
         Arc::new(MemoryFeed::default())
     }

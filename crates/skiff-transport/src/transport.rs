@@ -76,6 +76,7 @@ pub trait Transport: Send + Sync {
 
     /// Whether all peers are in this process and messages need no I/O. A node on such a transport
     /// stays on the application's runtime; any other node calls its transport from its own thread.
+    /// Tasks that the transport starts on that thread with `tokio::spawn` end with the node.
     fn is_in_process(&self) -> bool {
         false
     }

@@ -117,6 +117,21 @@ impl<M> Client<M> {
     /// recovered or imported, its requests fail with the code `EOTHERINSTANCE`. A new handle reaches
     /// the new instance once every address shows that it does not run the old one, or after
     /// [`forget_group`](Self::forget_group).
+    ///
+    /// # Limits
+    ///
+    /// - A request also waits for its timeout while a known host is unreachable and no other host
+    ///   runs the group. [`connection_errors`](Self::connection_errors) on the handle gives the
+    ///   cause. A removed replica does not count as stored.
+    /// - The client learns of a new host only if that host and a known one run together for several
+    ///   seconds, while the client can reach both. The client must reach the new host at its
+    ///   advertised address.
+    /// - While a given host stores a group but does not run it, the first use of that group waits
+    ///   for that host, unless another given host runs the group. Start or delete that replica.
+    /// - The client cannot tell which instance a stopped replica has. If every old replica at its
+    ///   addresses is stopped while another instance runs, new handles use that other instance.
+    /// - A request that names no group on a host, or a group on a standalone node, fails with
+    ///   `EGROUP`.
     #[must_use]
     pub fn group(&self, group: u64) -> Self {
         let session_timeout = self.sessions.as_ref().map(|pool| pool.timeout);

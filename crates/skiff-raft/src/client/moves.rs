@@ -73,6 +73,33 @@ impl<M> Client<M> {
     /// [`replace`](Self::replace). Repeating the request is harmless. A drained host no longer
     /// counts as such afterwards. With TLS, the request needs the role `admin`.
     ///
+    /// The invitation fails with the code `ENOBODYTHERE` if the host does not run the group. This
+    /// program creates a group on one host, and adds another:
+    ///
+    /// ```
+    /// use skiff::{Client, Host, Stateless};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let a = Host::builder().id("a").listen("127.0.0.1:0").in_memory().start().await?;
+    ///     let b = Host::builder().id("b").listen("127.0.0.1:0").in_memory();
+    ///     let b = b.accept_replicas(true).start().await?;
+    ///     // For brevity, the groups have no state machine.
+    ///     let on_a = a.supervise(|_, builder| builder)?;
+    ///     b.supervise(|_, builder| builder)?;
+    ///
+    ///     on_a.create(7, [a.address()]).await?.replayed().await?;
+    ///
+    ///     let client = Client::<Stateless>::new("skiff", [a.address()])?;
+    ///     client.start_replica(7, b.address()).await?;
+    ///     client.group(7).add_voter(b.address()).await?;
+    ///
+    ///     assert_eq!(b.groups(), [7]);
+    ///     a.stop().await?;
+    ///     Ok(b.stop().await?)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// With the code `ENOTACCEPTING` if the host does not
@@ -120,6 +147,20 @@ impl<M> Client<M> {
     /// whose volume is nearly full, and leaves one on which its replica fails;
     /// [`MoveProgress::avoided`] names those. In all else, this is like [`replace_host`](Self::replace_host).
     ///
+    /// A target that stops responding is left too. This program drains the host `a`:
+    ///
+    /// ```no_run
+    /// use skiff::{Client, Stateless};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let hosts = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"];
+    ///     let client = Client::<Stateless>::new("skiff", hosts)?;
+    ///     client.drain_host("a", hosts, |it| println!("{} of {}", it.moved, it.total)).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// As [`replace_host`](Self::replace_host). The result is also [`MoveError::Incomplete`] if the
@@ -157,6 +198,25 @@ impl<M> Client<M> {
     ///
     /// The call examines the hosts at the client's addresses, and all hosts that share a group with
     /// an examined one. It cannot find a group whose only replica was on a dead host.
+    ///
+    /// Give the client every host if some share no group. A group that is created meanwhile needs
+    /// another call. A voter is replaced by a voter, and a learner by a learner.
+    ///
+    /// # Limits
+    ///
+    /// - A new replica gets the state machine of the new host's supervisor. Hosts without a
+    ///   supervisor do not show which groups have another type, so move those groups yourself
+    ///   first.
+    /// - The leaders continue the moves that have begun, even without the call. If the new host
+    ///   fails meanwhile, those groups list it as joining, report its replica as missing, and stay
+    ///   awake. Start that host, or repeat the call with another. Replacing the failed new host
+    ///   also completes those moves, and so removes the old host from those groups.
+    /// - A repeated call deletes the empty replicas that earlier attempts left on its targets.
+    /// - If a learner's move is interrupted and the leader then changes, the new learner counts as
+    ///   an ordinary member. Complete that move with [`replace`](Self::replace) before you repeat
+    ///   the call.
+    /// - A replaced leader has one `max_election_timeout` to apply its committed commands. The
+    ///   responses to later commands are lost, unless the client uses sessions.
     ///
     /// # Errors
     ///

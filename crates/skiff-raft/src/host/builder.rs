@@ -135,6 +135,10 @@ impl HostBuilder {
 
     /// Gives each group all metrics of a node, with the label `group`. Default: `false`, so that
     /// the number of series does not grow with the groups.
+    ///
+    /// By default, the counters and histograms are sums over the groups. The only gauges are then
+    /// those for the disk, the log's size and TLS, `skiff_host_groups` and
+    /// `skiff_host_groups_underreplicated`.
     pub const fn group_metrics(mut self, enabled: bool) -> Self {
         self.own.group_metrics = enabled;
         self

@@ -58,6 +58,18 @@ impl Host {
     ///   that a [drain](crate::Client::drain_host) finds outside its group.
     /// - A replica that the program has started with [`group`](Self::group) is not supervised.
     ///
+    /// A stopped replica runs again after [`Supervisor::start`], or when the host restarts. The
+    /// host logs each failure, and shows the last one as
+    /// [`GroupStatus::last_error`](crate::GroupStatus::last_error). The other groups are
+    /// unaffected, even if `configure` panics. The options `bootstrap` and `learner` are ignored.
+    ///
+    /// Set `peers` to the current addresses of all hosts. After 5 s without a leader, a replica
+    /// contacts those of them that run its group. For example, suppose that a group moves from `a`,
+    /// `b` and `c` to `d`, `e` and `f` while `c` is down. Without `peers`, the replica on `c` knows
+    /// only `a` and `b`, never learns of its removal, and stays an unready member. With `peers`, a
+    /// replica whose corrupt log names no other member also waits for a repair, instead of failing
+    /// to start.
+    ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let host = skiff::Host::builder().listen("127.0.0.1:0").in_memory().start().await?;
@@ -67,6 +79,19 @@ impl Host {
     /// host.stop().await?;
     /// # Ok(()) }
     /// ```
+    ///
+    /// # Groups of another type
+    ///
+    /// All supervised groups have one type of state machine. To run another type, start that group
+    /// with [`group`](Self::group) before this call. Keep its `Node`, because an unsupervised
+    /// replica stops when its `Node` is dropped. Restart the replica with
+    /// [`forbid_bootstrap`](Builder::forbid_bootstrap) and the current `peers`.
+    ///
+    /// The host's status marks such a replica as
+    /// [`outside_supervisor`](crate::GroupStatus::outside_supervisor), and a drain refuses its
+    /// group. To move the replica, start the new one in your program, because
+    /// [`start_replica`](crate::Client::start_replica) would give it the supervisor's state
+    /// machine.
     ///
     /// # Errors
     ///
@@ -127,6 +152,35 @@ impl<M: Snapshots> Supervisor<M> {
     /// # host.stop().await?;
     /// # Ok(()) }
     /// ```
+    ///
+    /// A drain and [`Host::stop`] let a [`while_leader_graceful`](Node::while_leader_graceful) task
+    /// finish its current job first. This program runs a leader task in each group:
+    ///
+    /// ```
+    /// use skiff::{Host, Stateless};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let host = Host::builder().id("a").listen("127.0.0.1:0").in_memory().start().await?;
+    ///     let groups = host.supervise(|_, builder| builder.state_machine(Stateless))?;
+    ///     let (sender, mut leaders) = tokio::sync::mpsc::unbounded_channel();
+    ///     groups.on_start(move |group, node| {
+    ///         let sender = sender.clone();
+    ///         async move {
+    ///             let report = |_| {
+    ///                 let _ = sender.send(group);
+    ///                 std::future::pending::<()>()
+    ///             };
+    ///             // This ends with an error once the replica stops or is removed.
+    ///             let _ = node.while_leader(report).await;
+    ///         }
+    ///     });
+    ///
+    ///     groups.create(7, [host.address()]).await?;
+    ///     assert_eq!(leaders.recv().await, Some(7));
+    ///     Ok(host.stop().await?)
+    /// }
+    /// ```
     pub fn on_start<F>(&self, task: impl Fn(u64, Node<M>) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -139,6 +193,9 @@ impl<M: Snapshots> Supervisor<M> {
     /// have done so. If this host is a member already, the call equals [`start`](Self::start).
     ///
     /// Do not call it at every start of a host: that would bring back a deleted or moved group.
+    ///
+    /// While one listed host is down, the other replicas stay fresh, and [`Node::ready_within`]
+    /// names that host.
     ///
     /// # Errors
     ///
