@@ -35,6 +35,7 @@ pub struct Config {
     pub also_listen: Vec<Address>,
     /// The URLs at which clients reach this node, for the member list. Default: a listen address,
     /// outside loopback if possible, with the node's own host in place of a wildcard.
+    /// An address without a scheme takes the scheme of the matching listener.
     pub advertise: Vec<String>,
     /// Allows plaintext connections on an address that is not a loopback address.
     pub insecure: bool,
@@ -54,6 +55,14 @@ pub struct Config {
     /// requires a certificate from every client, and `false` does not lift that requirement.
     /// Default: `false` for a store [imported](crate::Import) from etcd; in any other store,
     /// common names identify users.
+    ///
+    /// A store still counts as imported in its backups and on new members.
+    ///
+    /// `true` needs a CA, excludes [`anonymous`](Self::anonymous), and refuses plaintext during a
+    /// migration to TLS. A certificate without a common name then counts over gRPC as a user
+    /// without roles, like one with an unknown name. Its reads fail with `permission denied`, which
+    /// `etcdctl endpoint health` accepts as healthy. Over JSON, or without `true`, such a
+    /// certificate names no user.
     pub client_cert_auth: Option<bool>,
     /// The role of a client without a certificate. Default: such a client is refused if there is a
     /// CA. Otherwise it has the admin role, but a client on another host is refused until
@@ -61,6 +70,9 @@ pub struct Config {
     pub anonymous: Option<Role>,
     /// The most [bytes](crate::Store::used_bytes) in the store. The leader's value applies.
     /// Default: 2 GiB.
+    ///
+    /// About 3 s after a compaction, the memory is free for new data, although the process may not
+    /// return it to the operating system.
     pub quota: u64,
     /// The history that automatic compaction keeps. The leader's value applies. Default: all.
     pub retention: Option<Retention>,
@@ -75,6 +87,13 @@ pub struct Config {
     /// The most comparisons, or operations in one branch, of a transaction. Default: 128.
     pub max_txn_ops: usize,
     /// A token expires on a node after this long without use there. Default: 5 minutes.
+    ///
+    /// The login and each call count as a use, and so does each request on a Watch or KeepAlive
+    /// stream. A stream stays open after its token has expired, but its requests no longer renew
+    /// that token.
+    ///
+    /// A node forgets the uses when it restarts. With the default, a token from a login 3 minutes
+    /// ago survives a restart. A token from an hour ago does not, even if it was in constant use.
     pub token_ttl: Duration,
     /// The format of the Snapshot call. Default: Skiff's.
     pub snapshot_format: SnapshotFormat,

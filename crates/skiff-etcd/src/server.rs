@@ -63,6 +63,26 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// A listener for etcd clients.
+///
+/// While its node cannot serve, the server directs clients to the other nodes:
+///
+/// | Node | gRPC clients | HTTP/1 clients |
+/// |---|---|---|
+/// | Starting, joining or catching up | The HTTP/2 handshake waits; after 7 s the connection is closed | Calls wait for up to 7 s; probes are answered |
+/// | Removed, superseded, or has lost its data | Receive GOAWAY; new connections are closed | Calls fail with `no leader`; probes are answered |
+/// | Shutting down | Receive GOAWAY; calls in flight have 5 s to finish | The same, with `Connection: close`; new connections are closed |
+///
+/// gRPC by itself retries a call that had no effect, and a waiting Lock or Campaign with a lease
+/// that the client supplied. A removed node first completes its calls in flight.
+///
+/// The TLS files are reloaded. A client that is no longer trusted has one second to finish its
+/// calls in flight, and is then disconnected.
+///
+/// The node's [`max_connections`](skiff::Builder::max_connections) limits its own port. etcd's
+/// clients get the file descriptors that this limit leaves, except for an eighth of all
+/// descriptors, which the log keeps.
+///
+/// The Go client 3.5.0 sends an invalid HTTP/2 authority, so its calls are reset.
 #[derive(Debug)]
 pub struct Server {
     /// There is at least one.

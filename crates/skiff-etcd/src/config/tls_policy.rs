@@ -4,6 +4,15 @@
 //! applies only to TLS 1.2: the suites of TLS 1.3 may be listed, but are always enabled. Hardening
 //! guides list suites that rustls lacks, such as `TLS_RSA_WITH_AES_256_GCM_SHA384`. Those are
 //! skipped, which only narrows the list.
+//!
+//! Six suites are supported for TLS 1.2: ECDHE with AES-128-GCM, AES-256-GCM or ChaCha20-Poly1305,
+//! each for an RSA key and for an ECDSA or Ed25519 key. The names for ChaCha20 may omit `_SHA256`.
+//! A list is refused if it has an unknown name or none of the six, or if TLS 1.2 is disabled. If no
+//! listed suite fits the server's key, clients need TLS 1.3, and the list is refused if that is
+//! disabled.
+//!
+//! The list of allowed hosts takes names and IP addresses, but no wildcards. It needs a CA,
+//! excludes anonymous clients, and refuses plaintext during a migration to TLS.
 
 use rustls::{
     SupportedCipherSuite, SupportedProtocolVersion,

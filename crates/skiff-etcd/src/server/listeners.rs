@@ -4,6 +4,7 @@
 //! which follows the TLS options and changes at the end of a migration to TLS. A URL has its own
 //! scheme, and is bound as etcd would bind it, so that the same clients reach it: a host name means
 //! its IPv4 address if it has one, and either wildcard means both IPv4 and IPv6.
+//! A repeated URL counts once.
 //!
 //! For example, `https://0.0.0.0:2379,http://localhost:2378` serves TLS on every address of both
 //! families, and plaintext on 127.0.0.1.

@@ -2,6 +2,7 @@
 //!
 //! Readiness includes a linearizable read, so no event announces its changes. While any stream is
 //! open, the node probes itself periodically, and all streams share the result.
+//! A stream thus sends the result of `Check`, and then each change within about a second.
 //!
 //! When the node stops or is removed, a stream reports `NOT_SERVING` and ends with `Unavailable`.
 //! The only service has the empty name; a stream for any other name gets `SERVICE_UNKNOWN`.

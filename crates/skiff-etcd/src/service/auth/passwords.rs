@@ -1,4 +1,7 @@
 //! Hashes and verifies passwords on blocking threads.
+//!
+//! A password may be any bytes over gRPC, and must be UTF-8 in JSON. The names of users and roles
+//! must be UTF-8. The audit log records failed logins.
 
 use std::{ops::RangeInclusive, sync::Arc, thread::available_parallelism, time::Duration};
 

@@ -10,6 +10,7 @@
 //! A fast check must not make guessing fast: a client could send a guess, and cancel it unless it
 //! succeeds at once. After one wrong password, an entry therefore serves only the logins that have
 //! waited for their turn at bcrypt, where a wrong guess costs a full check.
+//! An entry lasts for one minute.
 
 use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 

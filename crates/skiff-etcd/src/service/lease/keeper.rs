@@ -14,6 +14,7 @@
 //! later leader starts after the holder has sent the renewal. And the keeper renews only leases that
 //! the next leader will [extend](crate::store::EXTENSIONS). Whatever it cannot decide, it leaves to a
 //! renewal in the log, where the order of the entries decides.
+//! For example, the first renewal of a lease after two elections waits for the log.
 //!
 //! The keeper sees the leader's applied store. So a renewal can still succeed while a revocation that
 //! has no response yet is being applied.
