@@ -364,13 +364,20 @@ fn cluster_only_failure_is_reported_with_its_seed() {
     assert!(lines > 100);
 }
 
-/// `docs/state-machines.md` refers its readers to this test.
+/// The documentation of `Check` refers its readers to this example.
 #[test]
 fn check_example_reports_its_expected_findings() {
     let output = Command::new(skiff_test_support::example("check_a_machine")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success() && text.contains("Words: passed"), "{text}");
     assert!(!text.contains("no problem found"), "{text}");
+}
+
+/// The documentation of `Workload` refers its readers to this example.
+#[test]
+fn workload_example_has_linearizable_histories() {
+    let output = Command::new(skiff_test_support::example("check_a_workload")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
