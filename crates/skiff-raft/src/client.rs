@@ -191,6 +191,11 @@ impl<M> Client<M> {
 impl<M: StateMachine> Client<M> {
     /// Replicates and applies a command, and returns the state machine's response.
     ///
+    /// A command that was sent may be appended until the client's timeout, even if the caller has
+    /// stopped waiting. That timeout starts only when a node reads the command, so a node that was
+    /// paused for a minute can still append it. Use [`command_once`](Self::command_once) for a
+    /// command that must not run late.
+    ///
     /// # Errors
     ///
     /// As [`Node::command`](crate::Node::command). The outcome is unknown if the connection breaks
@@ -218,6 +223,11 @@ impl<M: StateMachine> Client<M> {
     /// command is its own session, which costs one log entry. It is never executed after the
     /// deadline, even by a node that was paused, and the cluster caches its response until then.
     /// For many commands, use [sessions](Self::exactly_once) instead.
+    ///
+    /// The call costs a second entry if the leader has written nothing for an election timeout. The
+    /// deadline is measured in log time, which stops while there is no leader. For example, if the
+    /// cluster has no leader for 3 s, the deadline can be extended by 3 s plus one election
+    /// timeout.
     ///
     /// # Errors
     ///
@@ -258,9 +268,16 @@ impl<M: StateMachine> Client<M> {
 
     /// Sends a query to the presumed leader's state machine. A follower answers it too.
     ///
+    /// The client tries other nodes if that node is down or slow. An answer from a follower does
+    /// not weaken a linearizable query, but a [local](Consistency::Local) query can return old
+    /// data.
+    ///
     /// # Errors
     ///
     /// If no node responds in time.
+    ///
+    /// The code is `EUNSUPPORTED` if the node was built without
+    /// [`answer_queries`](crate::Builder::answer_queries).
     pub async fn query(
         &self,
         consistency: Consistency,
@@ -275,9 +292,73 @@ impl<M: StateMachine> Client<M> {
     /// Like [`query`](Self::query), but only to the node at `address`, if given. With
     /// [`Consistency::Local`], it reads the state that this node has applied.
     ///
+    /// Pass the node's address, not its name. If that node is down, the query fails with
+    /// `ETIMEOUT`.
+    ///
     /// # Errors
     ///
     /// If the node does not respond in time.
+    ///
+    /// # Example
+    ///
+    /// This program asks the cluster for a price, and then asks each node:
+    ///
+    /// ```
+    /// use std::{collections::BTreeMap, error::Error};
+    ///
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{At, Client, Consistency, Node, Queries, StateMachine, transport::MemoryNetwork};
+    ///
+    /// #[derive(Clone, Default, Serialize, Deserialize)]
+    /// struct Prices(BTreeMap<String, u32>);
+    ///
+    /// impl StateMachine for Prices {
+    ///     type Command = (String, u32);
+    ///     type Response = ();
+    ///
+    ///     fn apply(&mut self, (product, price): (String, u32), _: At) {
+    ///         self.0.insert(product, price);
+    ///     }
+    /// }
+    ///
+    /// impl Queries for Prices {
+    ///     /// The name of a product.
+    ///     type Query = String;
+    ///     type Answer = Option<u32>;
+    ///
+    ///     fn query(&self, product: String) -> Option<u32> {
+    ///         self.0.get(&product).copied()
+    ///     }
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let network = MemoryNetwork::new();
+    ///     // On a `MemoryNetwork`, a node's name is also its address.
+    ///     let names = ["a", "b", "c"];
+    ///     let mut nodes = Vec::new();
+    ///     for name in names {
+    ///         let builder = Node::builder().state_machine(Prices::default()).answer_queries();
+    ///         nodes.push(builder.id(name).transport(network.transport()).peers(names).start().await?);
+    ///     }
+    ///     for node in &nodes {
+    ///         node.replayed().await?;
+    ///     }
+    ///     let client = Client::<Prices>::with_transport(network.transport(), "skiff", names)?;
+    ///     client.command_once(("tea".to_owned(), 10)).await?;
+    ///
+    ///     let price = client.query(Consistency::Linearizable, "tea".into()).await?;
+    ///     println!("the cluster answers {price:?}");
+    ///     assert_eq!(price, Some(10));
+    ///
+    ///     for address in names {
+    ///         let price = client.query_at(Some(address), Consistency::Linearizable, "tea".into()).await?;
+    ///         println!("{address} answers {price:?}");
+    ///         assert_eq!(price, Some(10));
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn query_at(
         &self,
         address: Option<&str>,

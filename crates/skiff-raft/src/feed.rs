@@ -70,6 +70,15 @@ impl<M: Snapshots> Node<M> {
     /// The feed waits if this node has not applied that far. It never passes a command without
     /// delivering it: a gap is an error. On a restarted node, this waits until the log is open.
     ///
+    /// Until the node stops, every executed command after the cursor is delivered once and in
+    /// order, with its items. That also holds for a cursor that was saved before a restart or a
+    /// power failure. The feed includes the commands of timers, and commands that the state machine
+    /// answered with an error.
+    ///
+    /// Without a [hold](Self::hold_feed), the feed reaches back only as far as the node's log.
+    /// [`Cursor::START`] needs the whole log, which a node lacks once it has compacted, or if it
+    /// began from a snapshot. A new consumer can [start from the state](Self::cursor) instead.
+    ///
     /// # Errors
     ///
     /// [`FeedError::Compacted`] if a command after the cursor may be missing from the log, and
@@ -91,6 +100,70 @@ impl<M: Snapshots> Node<M> {
     /// }
     /// # Ok(())
     /// # }
+    /// ```
+    ///
+    /// A consumer that writes to a database with transactions stores the cursor together with each
+    /// effect. If two consumers can run at once, the transaction must also check that the stored
+    /// cursor has not changed. In this program, `Database` stands for such a database:
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{At, Cursor, Emitter, Node, StateMachine};
+    ///
+    /// #[derive(Clone, Serialize, Deserialize)]
+    /// struct Stock(u32);
+    ///
+    /// impl StateMachine for Stock {
+    ///     type Command = u32;
+    ///     type Response = bool;
+    ///     const EMITS: bool = true;
+    ///
+    ///     fn apply_and_emit(&mut self, count: u32, _: At, feed: &mut Emitter<Self>) -> bool {
+    ///         let Some(left) = self.0.checked_sub(count) else { return false };
+    ///         self.0 = left;
+    ///         feed.emit(&format!("ship {count}"));
+    ///         true
+    ///     }
+    /// }
+    ///
+    /// #[derive(Default)]
+    /// struct Database {
+    ///     rows: Vec<String>,
+    ///     cursor: Option<String>,
+    /// }
+    ///
+    /// /// Copies the items that the node has applied so far.
+    /// async fn catch_up(node: &Node<Stock>, database: &mut Database) -> Result<(), Box<dyn Error>> {
+    ///     let cursor = match &database.cursor {
+    ///         Some(text) => text.parse()?,
+    ///         None => Cursor::START,
+    ///     };
+    ///     let end = node.applied();
+    ///     let mut feed = node.feed_from(cursor).await?;
+    ///     while feed.cursor().index() < end {
+    ///         let Some(entry) = feed.next().await? else { break };
+    ///         // In a real database, these two writes are one transaction.
+    ///         database.rows.extend(entry.emitted::<String>()?);
+    ///         database.cursor = Some(feed.cursor().to_string());
+    ///     }
+    ///     Ok(())
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let node = Node::builder().state_machine(Stock(10)).start().await?;
+    ///     node.replayed().await?;
+    ///     let mut database = Database::default();
+    ///     for count in [3_u32, 20, 4] {
+    ///         node.command(count).await?;
+    ///         catch_up(&node, &mut database).await?;
+    ///     }
+    ///     println!("{:?}", database.rows);
+    ///     assert_eq!(database.rows, ["ship 3", "ship 4"]);
+    ///     Ok(node.stop().await?)
+    /// }
     /// ```
     #[doc(alias("subscribe", "change data capture", "outbox"))]
     pub async fn feed_from(&self, cursor: Cursor) -> Result<Feed<M>, FeedError> {
@@ -122,6 +195,52 @@ impl<M: Snapshots> Node<M> {
 
     /// The position after the last entry that this node has applied. Inside a [`read`](Self::read)
     /// closure, a feed from there has exactly the commands that the closure's state lacks.
+    ///
+    /// # Example
+    ///
+    /// A new consumer copies the state, and follows the commands from then on:
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{At, Consistency, FeedItem, Node, StateMachine};
+    ///
+    /// #[derive(Clone, Default, Serialize, Deserialize)]
+    /// struct Counter(i64);
+    ///
+    /// impl StateMachine for Counter {
+    ///     type Command = i64;
+    ///     type Response = ();
+    ///
+    ///     fn apply(&mut self, by: i64, _: At) {
+    ///         self.0 += by;
+    ///     }
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let node = Node::builder().state_machine(Counter::default()).start().await?;
+    ///     node.replayed().await?;
+    ///     node.command(40).await?;
+    ///
+    ///     let state = node.read(Consistency::Local, |counter| (counter.0, node.cursor()));
+    ///     let (mut total, cursor) = state.await?;
+    ///     println!("the copy starts at {total}");
+    ///
+    ///     node.command(2).await?;
+    ///     let mut feed = node.feed_from(cursor).await?;
+    ///     while let Some(entry) = feed.next().await? {
+    ///         if let FeedItem::Command { command, .. } = entry {
+    ///             total += command;
+    ///             println!("the copy is now {total}");
+    ///             break; // A real consumer continues.
+    ///         }
+    ///     }
+    ///     assert_eq!(total, 42);
+    ///     Ok(node.stop().await?)
+    /// }
+    /// ```
     #[must_use]
     pub fn cursor(&self) -> Cursor {
         let index = self.applied();
@@ -136,6 +255,36 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// Watches the applied index. This is the cheap way to learn that the state has changed.
+    ///
+    /// Do not send such notifications from `apply`. It runs again for the entries that are replayed
+    /// after a restart, and does not run at all for the entries in a snapshot that the node
+    /// receives.
+    ///
+    /// # Example
+    ///
+    /// Wake-ups are merged while the consumer is busy:
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// use skiff::Node;
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let node = Node::builder().start().await?;
+    ///     node.replayed().await?;
+    ///     node.command("first").await?;
+    ///     let mut changes = node.changes();
+    ///     let before = changes.next().await.ok_or("the node stopped")?;
+    ///
+    ///     node.command("second").await?;
+    ///     node.command("third").await?;
+    ///     let after = changes.next().await.ok_or("the node stopped")?;
+    ///     println!("one wake-up, from index {before} to {after}");
+    ///     assert_eq!(after.0, before.0 + 2);
+    ///     Ok(node.stop().await?)
+    /// }
+    /// ```
     #[must_use]
     pub fn changes(&self) -> Changes {
         Changes { log: Arc::clone(&self.shared.applied), seen: None }

@@ -43,6 +43,102 @@ use crate::{
 };
 
 /// A handle to a running node. Cheap to clone. The node stops when the last handle is dropped.
+///
+/// # Threads
+///
+/// A node starts inside a tokio runtime of either flavor. An [isolated](Builder::isolated) node,
+/// which is the default except on an in-process transport, has threads of its own:
+///
+/// | Work | Isolated node | Other node |
+/// |---|---|---|
+/// | Raft, timers and sockets | The thread `skiff-node` | Tasks on your runtime |
+/// | `apply`, queries, the clone for a snapshot | The thread `skiff-machine` | A task on your runtime; a thread for your own [`Snapshots`] |
+/// | [Deferred queries](crate::Queries::defer_query) | Your runtime's blocking pool | The same |
+/// | Read closures; encoding commands and decoding responses | The calling task | The same |
+/// | Log and snapshot files | The threads `skiff-log`, `skiff-segments`, `skiff-monitor` and `skiff-blocking` | The same, with your runtime's blocking pool |
+///
+/// On an isolated node, a blocked runtime, a slow `apply`, a long read closure or a large clone
+/// delays commands, but causes no election. Isolation costs three thread switches for a local
+/// command that is not batched with others. The following code still runs on `skiff-node`, and must
+/// not block:
+///
+/// - a custom transport or `LogStore::write`;
+/// - the `tracing` subscriber and the `metrics` recorder;
+/// - the validation of a command: its decoding, `required_version` and `frees_space`.
+///
+/// `apply` runs in the context of your runtime, so it can call `tokio::spawn`. Shutting that
+/// runtime down ends the node as a crash would, and waits up to 10 s for the node to release its
+/// files and its port. Call [`stop`](Self::stop) first to shut down gracefully.
+///
+/// # Logs
+///
+/// A node emits `tracing` spans and events, and prints nothing until the program installs a
+/// subscriber. Its own events have the target `skiff::story`, and carry its name, term and last log
+/// index. The default subscriber of `tracing-subscriber` prints the level `info` and above; its
+/// `with_max_level` can limit that to warnings and errors.
+///
+/// # Blocking calls and async engines
+///
+/// On the state machine's own thread, tokio's calls for synchronous code work, such as
+/// `blocking_send` and `Handle::block_on`. These calls panic if the state machine runs as a task,
+/// as a serde state machine does on an in-process transport. In such a test, build the node with
+/// `.isolated(true)`.
+///
+/// To use an async storage engine, keep a `Handle` in the state machine, clone it into snapshot
+/// writers, and block on each call:
+///
+/// ```
+/// # struct Database;
+/// # impl Database { async fn add(&self, by: u64) -> std::io::Result<u64> { Ok(by) } }
+/// struct Engine {
+///     runtime: tokio::runtime::Handle,
+///     database: Database,
+/// }
+///
+/// impl skiff::StateMachine for Engine {
+///     type Command = u64;
+///     type Response = u64;
+///
+///     fn apply(&mut self, by: u64, _: skiff::At) -> u64 {
+///         // A local failure must stop this node. As a response, it would make the node diverge.
+///         self.runtime.block_on(self.database.add(by)).expect("the database failed")
+///     }
+/// }
+/// ```
+///
+/// Inside `apply`, do not block on a command or a read of the same node: that request waits for
+/// `apply`, so neither would finish. A read closure runs on the calling task and cannot block on
+/// the engine. Return a view from the closure, and await the engine outside it.
+///
+/// # Tests with a paused clock
+///
+/// An in-process cluster uses tokio's clock, so with `tokio::time::pause` it runs as fast as it can
+/// compute. A jump with `advance` looks like a pause of all nodes, and can cause an election. Log
+/// time does not count such a pause, so use `sleep` to reach a timer. The clock does not advance by
+/// itself while the disk or the state machine's thread is working, for up to 10 s of real time per
+/// job.
+///
+/// A node that starts under a paused clock is not isolated by default. Do not combine a paused
+/// clock with `.isolated(true)`: an isolated node uses real time, so the timeouts of `stop` and
+/// `ready_within` would expire at once.
+///
+/// ```
+/// use skiff::{Node, Role, transport::MemoryNetwork};
+/// use std::time::Duration;
+///
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// // In a #[tokio::test(start_paused = true)], with tokio's `test-util` feature:
+/// let (network, names) = (MemoryNetwork::new(), ["a", "b", "c"]);
+/// let mut nodes = Vec::new();
+/// for name in names {
+///     nodes.push(Node::builder().id(name).transport(network.transport()).peers(names).start().await?);
+/// }
+/// tokio::time::sleep(Duration::from_secs(60)).await;
+/// assert!(nodes.iter().any(|node| node.role() == Role::Leader));
+/// # Ok(())
+/// # }
+/// ```
 pub struct Node<M: Snapshots = Stateless> {
     pub(crate) shared: Arc<RunningNode>,
     typed: PhantomData<fn() -> M>,
@@ -151,6 +247,8 @@ impl<M: Snapshots> Node<M> {
     /// Requests also wait for the replay of the log, and so may time out. To wait for a current
     /// state, await [`replayed`](Self::replayed) instead.
     ///
+    /// The membership and the leader may change at any time after this returns.
+    ///
     /// # Errors
     ///
     /// If the node stops first, or is [removed](NodeError::Removed) or
@@ -192,13 +290,44 @@ impl<M: Snapshots> Node<M> {
     /// command is durable on a majority of the voters.
     ///
     /// Takes at most the [command timeout](crate::Options::command_timeout). If the future is
-    /// dropped the command may still take effect.
+    /// dropped or times out before the node has appended or forwarded the command, the command has
+    /// no effect. Afterwards it may still take effect. A command whose outcome is unknown is never
+    /// retried.
+    ///
+    /// Concurrent calls have no defined order. They share one log write and one message to each
+    /// follower, but a single caller does not wait for a batch to fill.
     ///
     /// # Errors
     ///
     /// [`CommandError::outcome`] tells whether the command may have taken effect. A follower
     /// returns [`CommandError::NotLeader`], unless it [forwards](crate::Builder::forward_commands)
     /// commands. [`command_once`](Self::command_once) works on any member, and retries safely.
+    ///
+    /// The outcome is [`NotApplied`](Outcome::NotApplied) for codes such as `ENOTLEADER`, `EBUSY`,
+    /// `ENOSPC`, `ETOOLARGE`, `EUPGRADE`, `EDENIED` and `ETLS`. A call that times out while the
+    /// state machine is busy with its committed command has the outcome
+    /// [`AppliedResponseLost`](Outcome::AppliedResponseLost), and must not be sent again.
+    ///
+    /// # Example
+    ///
+    /// The default state machine responds with the index of the command:
+    ///
+    /// ```
+    /// use skiff::{Node, Outcome};
+    ///
+    /// #[tokio::main(flavor = "current_thread")]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let node = Node::builder().start().await?;
+    ///     node.replayed().await?;
+    ///     match node.command("pay 5").await {
+    ///         Ok(index) => println!("paid in entry {index}"),
+    ///         Err(error) if error.outcome() == Outcome::NotApplied => println!("not paid: {error}"),
+    ///         Err(error) => println!("check before retrying: {error}, {:?}", error.position()),
+    ///     }
+    ///     node.stop().await?;
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "ENOTLEADER")]
     pub async fn command<By>(
         &self,
@@ -224,9 +353,55 @@ impl<M: Snapshots> Node<M> {
     /// Like [`command`](Self::command), and also returns the command's log index. A read with
     /// [`Consistency::AtLeast`](crate::Consistency::AtLeast) that index sees the command on any node.
     ///
+    /// Neither a [`Client`](crate::Client) nor a [`Session`] returns the index of a command. With
+    /// those, let `apply` put [`At::index`](crate::At::index) into its response.
+    ///
     /// # Errors
     ///
     /// As [`command`](Self::command).
+    ///
+    /// # Example
+    ///
+    /// Each node reads the name that was just written:
+    ///
+    /// ```
+    /// use std::error::Error;
+    ///
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{At, Consistency, Node, StateMachine, transport::MemoryNetwork};
+    ///
+    /// #[derive(Clone, Default, Serialize, Deserialize)]
+    /// struct Name(String);
+    ///
+    /// impl StateMachine for Name {
+    ///     type Command = String;
+    ///     type Response = ();
+    ///
+    ///     fn apply(&mut self, name: String, _: At) {
+    ///         self.0 = name;
+    ///     }
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let network = MemoryNetwork::new();
+    ///     let names = ["a", "b", "c"];
+    ///     let mut nodes = Vec::new();
+    ///     for name in names {
+    ///         let builder = Node::builder().state_machine(Name::default()).forward_commands(true);
+    ///         nodes.push(builder.id(name).transport(network.transport()).peers(names).start().await?);
+    ///     }
+    ///     nodes[0].replayed().await?;
+    ///
+    ///     let ((), index) = nodes[0].command_indexed("Ann").await?;
+    ///     for node in &nodes {
+    ///         let name = node.read(Consistency::AtLeast(index), |name| name.0.clone()).await?;
+    ///         println!("{} reads {name}", node.id());
+    ///         assert_eq!(name, "Ann");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "read-your-writes")]
     pub async fn command_indexed<By>(
         &self,
@@ -249,6 +424,9 @@ impl<M: Snapshots> Node<M> {
     /// stop later ones, and is not retried with another leader. One whose
     /// [outcome](CommandError::outcome) is unknown may take effect at any later time.
     ///
+    /// Any change of leader can fail the commands in flight. On a follower that forwards commands,
+    /// each switch between commands above and below 16 KiB waits for a round trip.
+    ///
     /// # Errors
     ///
     /// If the command cannot be encoded, the node has stopped, or its
@@ -266,6 +444,29 @@ impl<M: Snapshots> Node<M> {
     /// for result in pending {
     ///     println!("{:?}", result?.await?);
     /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Bound the commands in flight, or those that would outlast the command timeout fail as busy:
+    ///
+    /// ```
+    /// use std::collections::VecDeque;
+    ///
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = skiff::Node::builder().start().await?;
+    /// let mut window = VecDeque::new();
+    /// for number in 0..10_000 {
+    ///     window.push_back(node.submit(format!("command {number}"))?);
+    ///     if window.len() == 1_000 {
+    ///         window.pop_front().unwrap().await?;
+    ///     }
+    /// }
+    /// for result in window {
+    ///     result.await?;
+    /// }
+    /// # node.stop().await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -304,6 +505,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Opens a session, in which a command executes once however often it is retried.
     ///
+    /// Opening a session costs one log entry, so a session suits a caller that sends many commands.
+    ///
     /// # Errors
     ///
     /// As [`command`](Self::command), or [`CommandError::SessionsFull`] at the session limit.
@@ -316,6 +519,10 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// The node's current status, or its last status if it has stopped.
+    ///
+    /// The status is the node's own view. For example, a leader that is cut off from the majority
+    /// reports itself as leader for up to an election timeout. During that time it commits no
+    /// commands and serves no linearizable reads.
     pub async fn status(&self) -> Status {
         let (reply, status) = oneshot::channel();
         let _ended = self.shared.mailbox.request(Request::Status(reply));
@@ -344,6 +551,9 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// The readiness probe: makes a linearizable read, and returns the node's conditions.
+    ///
+    /// The probe fails while the node replays its log or has no quorum. Do not restart a node
+    /// because it is not ready.
     ///
     /// # Errors
     ///
@@ -393,6 +603,9 @@ impl<M: Snapshots> Node<M> {
     ///
     /// Only the leader can start a transfer. Does nothing if the named member already leads.
     ///
+    /// On `Ok`, no command is left with an unknown outcome. A failure or a
+    /// [priority](Builder::priority) can move the leadership again at any time.
+    ///
     /// # Errors
     ///
     /// If the transfer fails. [`TransferError::NotLeader`] names the node to ask instead.
@@ -408,6 +621,9 @@ impl<M: Snapshots> Node<M> {
     /// the [position](CommandError::position) from its error. Any member can answer at any later
     /// time, from its local state. While a majority is up, an [undecided](CommitStatus::Undecided)
     /// entry is decided as soon as a leader commits any entry.
+    ///
+    /// A leader that crashes before it replies reports no position. Only a retry in a
+    /// [session](Self::session) can resolve such a command.
     ///
     /// # Errors
     ///
@@ -443,6 +659,10 @@ impl<M: Snapshots> Node<M> {
     /// Waits for at most the [change timeout](crate::Options::change_timeout). The snapshot
     /// continues after a timeout.
     ///
+    /// The snapshot is on this node's disk only. Taking it does not involve the leader, so it works
+    /// on a partitioned node. With [snapshots on demand](Builder::snapshots_on_demand), a stub soon
+    /// replaces it.
+    ///
     /// # Errors
     ///
     /// If the node is not a member of a cluster, or the snapshot cannot be written. The stored data
@@ -459,6 +679,8 @@ impl<M: Snapshots> Node<M> {
     /// lag or do not respond.
     ///
     /// A node that has diverged from a majority of the voters stops, and reports the index.
+    ///
+    /// Different states with equal digests go unnoticed.
     ///
     /// # Errors
     ///
@@ -498,11 +720,20 @@ impl<M: Snapshots> Node<M> {
     ///
     /// On `Ok`, the data directory is free, and the node runs no more code of the state machine.
     ///
+    /// A stopping node checks its log, its snapshot and its state machine's files once more, and
+    /// saves its state in a snapshot if they are corrupt or displaced. That snapshot counts towards
+    /// the time above, so with a large state, wait for the condition `data-unsaved` to end before
+    /// the call.
+    ///
     /// # Errors
     ///
     /// If the node stops or has stopped because of an error. [`NodeError::StopTimeout`] if the disk or
     /// the state machine, such as its snapshot writer, is still busy. Call `stop` again to wait
     /// longer, or end the process: no acknowledged command is lost.
+    ///
+    /// [`ReplicaError::Unsaved`](crate::ReplicaError::Unsaved) is the cause if the state had to be
+    /// saved, and that failed. A node whose whole directory was deleted, moved or replaced only
+    /// logs that failure.
     pub async fn stop(&self) -> Result<(), NodeError> {
         self.shared.stopper.clone().stop().await
     }

@@ -150,7 +150,7 @@ pub enum Event {
         /// The first entry it needs.
         next: Index,
     },
-    /// This node started taking a snapshot.
+    /// This node started taking a full snapshot. A stub causes neither this event nor the next.
     SnapshotStarted {
         /// The last entry that the snapshot covers.
         position: Position,
@@ -297,7 +297,8 @@ pub enum Event {
     },
     /// The state machine has made no progress for the stall timeout. If this node leads, it
     /// transfers leadership to a voter that has applied the entries in question. Emitted once until
-    /// [`MachineResumed`](Self::MachineResumed).
+    /// [`MachineResumed`](Self::MachineResumed). The node also logs a warning, and its status shows
+    /// the stall in `stalled_ms` and the entries in `applying`.
     #[non_exhaustive]
     MachineStalled {
         /// The last index applied.

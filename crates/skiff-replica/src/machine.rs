@@ -58,10 +58,13 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Applies a command. Called once per command, in log order, on every node.
     ///
-    /// A panic stops the node with an error that names the index.
+    /// A panic stops the node with an error that names the index, and so does a command that cannot
+    /// be decoded. The node applies the command again after a restart. So respond to an invalid
+    /// command with an error, but panic after a local failure such as an I/O error.
     ///
     /// Implement this, [`apply_and_emit`](Self::apply_and_emit) or [`Snapshots::apply_batch`]. A
-    /// program that runs a state machine with none of them fails to build:
+    /// build with `-C link-dead-code`, which some coverage tools set, always needs this one. A
+    /// program that runs a state machine with none of them passes `cargo check`, but fails to build:
     ///
     /// ```compile_fail,E0080
     /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -93,6 +96,10 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Whether commands emit items for the change feed, through [`Emitter::emit`] or
     /// [`Batch::emit`], which do not build without it. The node then records the items, and reports
     /// a missing record as a gap. Items must be as deterministic as the state.
+    ///
+    /// Two versions of a program must emit the same items for a command that both can apply. A
+    /// command that was applied before this was set either has no items, or makes the feed fail
+    /// with `HistoryLost`. Items take disk space for as long as their command stays in the log.
     const EMITS: bool = false;
 
     /// Whether the leader writes its wall clock and the members' versions into the log, for an
@@ -108,14 +115,26 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// A type that wraps an engine passes the engine's value on. Once all members support the
     /// comparison, the cluster needs [feature level](crate::FEATURE_LEVEL) 7.
+    ///
+    /// Rejections are compared once all members run Skiff 0.1.3 or later. Add this constant in a
+    /// deployment of its own, and then keep its meaning.
     const IS_REJECTION: Option<fn(&Self::Response) -> bool> = None;
 
     /// The data version, stored in snapshots and [checkpoints](Checkpoint). Newer data is rejected.
     /// So is serde data of this version with a field whose value decoding would drop.
+    ///
+    /// Members compare their [digests](Self::digest) only within one version. So raise the version
+    /// also if the digest changes, or how an existing field is stored; otherwise the first upgraded
+    /// member stops as diverged. A new field that keeps its default is no difference.
+    ///
+    /// An old node rejects a newer snapshot from its leader, and serves local reads from its
+    /// current state until it is upgraded. Both nodes log the rejection, and `skiff status` shows
+    /// it. The status also has each member's version, as `machine_version`.
     const VERSION: u32 = 0;
 
     /// Whether each snapshot of a serde state is decoded before it is stored. That temporarily
-    /// takes memory for the encoded snapshot and for a second copy of the state.
+    /// takes memory for the encoded snapshot and for a second copy of the state. A restore holds the
+    /// old state, the encoded bytes and the new state.
     ///
     /// With `false`, the state is streamed as plain MessagePack, unchecked. That is safe only if
     /// its type guarantees a round trip for every value, as a map from strings to bytes does. A
@@ -180,6 +199,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// sequences. Implement this to leave out fields that differ between nodes, to compare the
     /// order of a sequence, or to keep a running hash of a large state. A type that implements
     /// [`Snapshots`] itself is compared only if it has a digest.
+    ///
+    /// The default ignores the order of sequences because a hash set is written like any other
+    /// sequence. It also ignores a field that only some members have, so a deployment may add
+    /// fields with defaults. It captures the state as a snapshot does, takes as much memory, and
+    /// may overlap a snapshot. A field that differs between nodes can also be left out with
+    /// `#[serde(skip)]`.
     fn digest(&self) -> Option<u64> {
         None
     }
@@ -191,6 +216,13 @@ pub trait StateMachine: Send + Sync + 'static {
     /// is applied on every node like any other, and must clear or move the timer. A command that
     /// was already in flight may have moved the timer too, so check the deadline in `apply`. Each
     /// firing takes a commit, so one command should handle all deadlines that have passed.
+    ///
+    /// A client can send that command too. A timer that stays due and unchanged is slowed down. A
+    /// panic in `apply` on its command stops every node.
+    ///
+    /// The node emits [`Event::TimerFailed`](crate::Event::TimerFailed) and logs a warning if this
+    /// method panics, the command is too large or requires a newer version than a member has, or
+    /// the disk is full. The timer fires once the cause is gone.
     #[doc(alias("alarm", "wake", "schedule", "ttl"))]
     fn timer(&self) -> Option<(LogTime, Self::Command)> {
         None
@@ -227,6 +259,42 @@ pub trait Queries: StateMachine {
     ///
     /// The view must not show later commands. A node that has no free thread drops the job, and
     /// calls this again later. A panic, here or in the job, fails only the query.
+    ///
+    /// In a database, the view is a read transaction. A job runs to its end even if its client has
+    /// timed out, and a stopping node waits for it. Only `skiff-sqlite` interrupts its queries.
+    ///
+    /// # Example
+    ///
+    /// A search through all lines is deferred, and a mere count is not:
+    ///
+    /// ```
+    /// # use std::sync::Arc;
+    /// # use skiff_replica as skiff;
+    /// use skiff::{DeferredAnswer, Queries};
+    ///
+    /// struct Lines(Arc<Vec<String>>);
+    /// # impl skiff::StateMachine for Lines {
+    /// #     type Command = String;
+    /// #     type Response = ();
+    /// #     fn apply(&mut self, line: String, _: skiff::At) { Arc::make_mut(&mut self.0).push(line) }
+    /// # }
+    ///
+    /// impl Queries for Lines {
+    ///     /// Counts the lines that contain a word, or all lines.
+    ///     type Query = Option<String>;
+    ///     type Answer = usize;
+    ///
+    ///     fn defer_query(&self, word: &Option<String>) -> Option<DeferredAnswer<usize>> {
+    ///         let (word, view) = (word.clone()?, Arc::clone(&self.0));
+    ///         Some(Box::new(move || view.iter().filter(|line| line.contains(&word)).count()))
+    ///     }
+    ///
+    ///     /// Answers the queries that were not deferred.
+    ///     fn query(&self, _: Option<String>) -> usize {
+    ///         self.0.len()
+    ///     }
+    /// }
+    /// ```
     fn defer_query(&self, query: &Self::Query) -> Option<DeferredAnswer<Self::Answer>> {
         let _ = query;
         None
@@ -249,6 +317,9 @@ pub struct At {
     pub time: LogTime,
     /// A random number that differs for each command. It is a keyed hash of the cluster's secret,
     /// so it cannot be predicted from the status or from the numbers of other commands.
+    ///
+    /// For more numbers, seed a portable generator with it. Those numbers reveal each other, so send
+    /// a longer secret in the command.
     pub random: u64,
 }
 

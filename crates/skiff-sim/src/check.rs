@@ -60,6 +60,24 @@ use crate::{
 ///
 /// `machine` creates a state machine in its initial state. `command` generates a command from the
 /// seeded random number generator that it is given.
+///
+/// Generate commands from that generator alone, so that a seed reproduces the run. Make the
+/// commands distinct, so that executing a command twice changes the result, and include rare cases.
+/// For a small state machine, the default check takes about 2.6 s of CPU time in a release build. A
+/// debug build is many times slower, and a slow `apply` runs on every node and again after each
+/// restart.
+///
+/// The crate's example `check_a_machine` shows the findings for three faulty state machines.
+///
+/// # What the check cannot find
+///
+/// - Bugs in reopening a state machine's own files: each restart begins with a new state machine.
+/// - Differences between platforms or versions, including floating point: all nodes are one build
+///   in one process.
+/// - States that differ only in the order of their bytes, because equal hash maps can serialize in
+///   different orders.
+/// - Deterministic bugs that all nodes share. A [`Workload`] can validate responses and reads.
+/// - Slowness: virtual time stops while the state machine runs.
 #[derive(Clone, Debug)]
 pub struct Check<M, C> {
     machine: M,
@@ -127,6 +145,8 @@ where
     }
 
     /// Reruns `seed`, usually one named by a [`Finding`], and passes each trace line to `tracer`.
+    ///
+    /// Read the trace from its end.
     pub fn trace(&self, seed: u64, mut tracer: impl FnMut(&str)) {
         let limits = crate::plan::Limits { mode: Mode::Crash, nodes: None, nanos: self.nanos };
         crate::plan::SimPlan::of_seed(seed, limits).run_with_trace(self, &mut tracer);

@@ -8,6 +8,16 @@ use skiff_replica::Snapshots;
 /// A state machine under test, with its clients' commands and reads.
 ///
 /// Skiff's own tests use [`Registers`](crate::Registers).
+///
+/// Implement this to check reads and the correctness of responses, which [`Check`](crate::Check)
+/// does not, and run it with a [`Campaign`](crate::Campaign). The crate's example
+/// `check_a_workload` is a complete program. The module [`linearizability`](crate::linearizability)
+/// checks the histories of registers, counters, and maps of those. For other types, implement its
+/// [`Model`](crate::linearizability::Model). Commands that were rejected without effect are not in
+/// the history.
+///
+/// To examine a failing seed, get its [plan](crate::Campaign::sim_plan), which you can
+/// [trace](crate::SimPlan::run_with_trace) and [minimise](crate::SimPlan::shrink).
 pub trait Workload {
     /// The state machine.
     type Machine: Snapshots;

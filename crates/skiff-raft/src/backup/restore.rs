@@ -144,6 +144,11 @@ impl RestoreError {
 /// as far as the disk allows. After a crash during the restore, a node either refuses the directory
 /// or starts as a new node.
 ///
+/// In a program that is already serving, call this in `spawn_blocking`. Restore on one node only.
+/// Start every node with [`forbid_bootstrap`](crate::Builder::forbid_bootstrap), and with the
+/// cluster's name from [`Restored::cluster`]. If the state machine keeps files outside the data
+/// directory, move those away first. The crate's example `restore_backup` is a complete program.
+///
 /// # Errors
 ///
 /// If a name or the address is invalid, the directory is not empty, the backup is corrupt, or `M`

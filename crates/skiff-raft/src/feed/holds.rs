@@ -37,6 +37,53 @@ impl<M: Snapshots> Node<M> {
     /// `cursor` that had no command and that all members have compacted.
     /// After the first hold, the cluster needs [feature level](crate::FEATURE_LEVEL) 5.
     ///
+    /// Because a new hold can be ahead of `cursor`, resume from the hold's
+    /// [own cursor](Self::feed_holds) after the members have changed.
+    ///
+    /// While a node copies held commands from a peer, a call for a new or unchanged hold waits on
+    /// that node, and can time out.
+    ///
+    /// # Disk space
+    ///
+    /// A hold keeps its part of the log for as long as the consumer is away. Each write to the log
+    /// takes whole pages of 4 KiB, so small commands that arrive one by one take more than their
+    /// size. A node without a data directory keeps the held log in memory, which only the limit
+    /// above bounds. The node reports the condition `feed-hold-lagging` once a hold has taken half
+    /// of the space that it can have.
+    ///
+    /// Emitted items count when a hold is compared with the free space, but not towards `log_keep`
+    /// or `max_feed_hold_bytes`. If items are larger than their commands, lower both limits.
+    ///
+    /// When the volume is full, commands fail with `ENOSPC`, and the error names the oldest hold.
+    /// The consumer can still read the feed, and advance or release its hold. The nodes then
+    /// compact their logs, and accept commands again. A short advance may meanwhile succeed without
+    /// moving the hold, so a consumer that restarts can repeat more items than usual.
+    ///
+    /// If a node compacts past a hold, it logs a warning and emits
+    /// [`Event::FeedHoldExceeded`](crate::Event::FeedHoldExceeded). The feed on that node then
+    /// fails with [`FeedError::Compacted`]. Besides the limit, corruption can cause that: a node
+    /// loses the held commands that it cannot read, unless another member has them. The node saves
+    /// the held commands before those, and reports `data-unsaved` until it has the space. If it
+    /// restarts before then, it needs another member for the unsaved commands too.
+    ///
+    /// # New members
+    ///
+    /// A node that joins, catches up or is repaired from a snapshot has no log before that
+    /// snapshot, and copies the held commands and their items from another member. Meanwhile its
+    /// feeds wait, it reports the condition `feed-hold-copying`, and it is not promoted to a voter.
+    ///
+    /// The promotion waits without a time limit while the new node is disconnected or cannot store
+    /// the copy, and while a member cannot read its own copy. Fix the cause, or release the hold.
+    /// If a `held-` file stays unreadable, the node's warning names the file. Delete that file, and
+    /// the node copies its commands again.
+    ///
+    /// The copy fails if no connected member has the commands, or if the members that have them do
+    /// not answer for 12 s, with the default timeouts. The node is then promoted without the
+    /// commands, and reports `feed-hold-lost`. Its feed fails with [`FeedError::Compacted`], so a
+    /// leader task that reads the feed should [transfer the leadership](Self::transfer_leadership),
+    /// as a [relay](Self::relay) does. Name a different member in each call, or two nodes that both
+    /// lack the commands can keep choosing each other.
+    ///
     /// # Errors
     ///
     /// [`FeedError::ForeignCursor`], and [`FeedError::Compacted`] if this node cannot serve the

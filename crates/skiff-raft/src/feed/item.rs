@@ -33,18 +33,23 @@ pub enum FeedItem<C> {
         /// The last index skipped.
         through: Index,
     },
-    /// The [cursor](crate::Feed::cursor) has passed entries that executed no command. Only from a
-    /// feed that was opened at a cursor.
+    /// The [cursor](crate::Feed::cursor) has passed entries that executed no command, such as the
+    /// empty entries of a pending timer. Only from a feed that was opened at a cursor.
     Progress,
 }
 
 impl<C> FeedItem<C> {
     /// Decodes the items that the command emitted, in order. Progress has none.
     ///
+    /// All items of a command are decoded as one type, so use an enum for different kinds.
+    ///
     /// # Errors
     ///
     /// [`FeedError::UndecodableItems`] if an item is not a `T` or the items were dropped, and
     /// [`FeedError::HistoryLost`] if they are unknown, as in a skipped range.
+    ///
+    /// The feed has already passed the command then. Do not store the cursor unless you mean to
+    /// skip the command's items.
     pub fn emitted<T: Encoded>(&self) -> Result<Vec<T>, FeedError> {
         match *self {
             Self::Command { at, emitted: Some(ref emitted), .. } => {
@@ -78,7 +83,8 @@ pub enum FeedError {
         /// The lowest position that is available.
         first: Index,
     },
-    /// A command does not decode as the current command type. A feed that was opened at an index
+    /// A command does not decode as the current command type. Fix the type, or skip the command:
+    /// resume at a [new cursor](Cursor::new) with this index. A feed that was opened at an index
     /// continues after it.
     #[error("cannot decode the command at index {index}: {reason}")]
     #[non_exhaustive]
@@ -105,6 +111,9 @@ pub enum FeedError {
         instance: InstanceId,
     },
     /// The node has no record of which of these entries were retries, or of what they emitted.
+    ///
+    /// Parts of that *feed history* can be missing if the disk failed or was full, if a custom
+    /// store does not keep it, or after an upgrade.
     #[error(
         "this node has no feed history for the entries {from} to {through}: resume on another \
          node, or read the state together with its cursor, and resume there"

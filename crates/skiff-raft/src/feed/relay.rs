@@ -56,6 +56,11 @@ impl<M: Snapshots> Node<M> {
     /// condition, and waits until an operator has moved the hold. A leader that cannot read an item
     /// transfers its leadership, so that another voter delivers the item.
     ///
+    /// The hold advances only past items that `deliver` has accepted. The delay before a repetition
+    /// grows to 8 s. A planned change of leader waits for the items in progress, but after a fault
+    /// the relays of two leaders can send the same key at once. The crate's example `outbox` is a
+    /// complete program.
+    ///
     /// # Errors
     ///
     /// - [`FeedError::InvalidHold`] for an invalid name, or if the hold was released.

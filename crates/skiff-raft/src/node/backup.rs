@@ -30,6 +30,8 @@ impl<M: Snapshots> Node<M> {
     /// Dropping the future leaves no file behind. If the file system cannot sync a directory, the
     /// file is kept, and a warning is logged that a crash could still lose its name.
     ///
+    /// The backup needs a quorum. It includes the sessions, but no items of the change feed.
+    ///
     /// # Errors
     ///
     /// If the file exists, no leader confirms the commit index, or the snapshot cannot be taken,
@@ -53,6 +55,8 @@ impl<M: Snapshots> Node<M> {
 
     /// As [`backup`](Self::backup), to a stream, in bounded memory.
     /// [`restore`](crate::backup::restore) rejects the partial output of a failure.
+    ///
+    /// Only a restore verifies what the stream has stored.
     ///
     /// # Errors
     ///

@@ -27,6 +27,51 @@ use crate::{
 const TRANSFER_ATTEMPTS: usize = 3;
 
 /// One period of leadership, passed to the task of [`Node::while_leader`].
+///
+/// # Example
+///
+/// A former leader that [forwards](crate::Builder::forward_commands) commands can send those of its
+/// old run to the new leader. The token lets `apply` reject such a command:
+///
+/// ```
+/// use std::error::Error;
+///
+/// use serde::{Deserialize, Serialize};
+/// use skiff::{At, Node, StateMachine};
+///
+/// #[derive(Clone, Default, Serialize, Deserialize)]
+/// struct Cleanups(u64);
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Clean {
+///     token: u64,
+/// }
+///
+/// impl StateMachine for Cleanups {
+///     type Command = Clean;
+///     /// Whether the command came from the leader that appended it.
+///     type Response = bool;
+///
+///     fn apply(&mut self, Clean { token }: Clean, at: At) -> bool {
+///         if token != at.term.0 {
+///             return false;
+///         }
+///         self.0 += 1;
+///         true
+///     }
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn Error>> {
+///     let node = Node::builder().state_machine(Cleanups::default()).start().await?;
+///     let token = node.while_leader(|leadership| async move { leadership.token }).await?;
+///     let current = node.command(Clean { token }).await?;
+///     let earlier = node.command(Clean { token: token - 1 }).await?;
+///     println!("current token accepted: {current}, earlier token accepted: {earlier}");
+///     assert!(current && !earlier);
+///     Ok(node.stop().await?)
+/// }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leadership {
@@ -80,6 +125,16 @@ impl<M: Snapshots> Node<M> {
     /// [token](Leadership::token) with each external effect, and have the receiver reject any token
     /// below the highest that it has seen.
     ///
+    /// An old run also continues until its next `.await`, and its requests to other systems may
+    /// still be in flight. Tasks that a run has spawned outlive it, unless they are in a `JoinSet`
+    /// that the run owns.
+    ///
+    /// A run that blocks its thread cannot be dropped, so the task cannot start again on this node.
+    /// The same holds if the program stops polling this future. If a run still exists a [stall
+    /// timeout](crate::Builder::stall_timeout) after its leadership ended, the node reports the
+    /// condition `leader-task-stuck`. The node is also [unavailable](Self::set_available) until the
+    /// run ends, so that another voter runs the task.
+    ///
     /// # Errors
     ///
     /// If the node stops first: [`NodeError::Stopped`], or the error that stopped it. Also if the
@@ -105,6 +160,79 @@ impl<M: Snapshots> Node<M> {
     /// .await??;
     /// # Ok(())
     /// # }
+    /// ```
+    ///
+    /// The task moves when its leader stops:
+    ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// use skiff::{Node, transport::MemoryNetwork};
+    /// use tokio::sync::mpsc;
+    ///
+    /// async fn work(node: Node, started: mpsc::UnboundedSender<(Node, u64)>) {
+    ///     // Each run needs its own captures, so use references, or clone inside the closure.
+    ///     let node = &node;
+    ///     let started = &started;
+    ///     let stopped = node.while_leader(|leadership| async move {
+    ///         println!("{} starts a run with token {}", node.id(), leadership.token);
+    ///         let _sent = started.send((node.clone(), leadership.token));
+    ///         loop {
+    ///             // The periodic work goes here.
+    ///             tokio::time::sleep(Duration::from_secs(60)).await;
+    ///         }
+    ///     });
+    ///     // The task never completes, so this returns only when the node stops.
+    ///     let _stopped = stopped.await;
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let network = MemoryNetwork::new();
+    ///     let names = ["a", "b", "c"];
+    ///     let (started, mut runs) = mpsc::unbounded_channel();
+    ///     for name in names {
+    ///         let builder = Node::builder().id(name).transport(network.transport());
+    ///         tokio::spawn(work(builder.peers(names).start().await?, started.clone()));
+    ///     }
+    ///
+    ///     let (leader, first_token) = runs.recv().await.ok_or("no run started")?;
+    ///     println!("{} stops", leader.id());
+    ///     leader.stop().await?;
+    ///     let (_, second_token) = runs.recv().await.ok_or("no run started")?;
+    ///     assert!(second_token > first_token);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// This program restarts a task that has panicked:
+    ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// use skiff::Node;
+    ///
+    /// async fn work(node: Node, attempt: u32) {
+    ///     let _result = node
+    ///         .while_leader(|_| async move {
+    ///             assert!(attempt > 1, "a bug in the task");
+    ///             println!("attempt {attempt} succeeds");
+    ///         })
+    ///         .await;
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let node = Node::builder().start().await?;
+    ///     let mut attempt = 1;
+    ///     while tokio::spawn(work(node.clone(), attempt)).await.is_err_and(|error| error.is_panic()) {
+    ///         println!("attempt {attempt} panicked");
+    ///         attempt += 1;
+    ///         tokio::time::sleep(Duration::from_secs(1)).await;
+    ///     }
+    ///     assert_eq!(attempt, 2);
+    ///     Ok(node.stop().await?)
+    /// }
     /// ```
     #[doc(alias("singleton", "fencing token", "leader election"))]
     pub async fn while_leader<F: Future>(
@@ -139,6 +267,10 @@ impl<M: Snapshots> Node<M> {
     /// a new run starts with the same token. A run that itself awaits such a change delays it by
     /// the whole wait.
     ///
+    /// To avoid that delay, return from the run first. A fault or
+    /// [`set_available`](Self::set_available) does not wait at all. A run that waits for its next
+    /// job should also wait for [`EndSignal::requested`], in a `select!`.
+    ///
     /// # Errors
     ///
     /// As [`while_leader`](Self::while_leader).
@@ -146,6 +278,36 @@ impl<M: Snapshots> Node<M> {
     /// # Panics
     ///
     /// As [`while_leader`](Self::while_leader).
+    ///
+    /// # Example
+    ///
+    /// The node records the current job before it stops:
+    ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// use skiff::Node;
+    /// use tokio::{sync::Notify, time::sleep};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let node = &Node::builder().start().await?;
+    ///     let started = &Notify::new();
+    ///     let work = node.while_leader_graceful(|_, end| async move {
+    ///         while !end.is_requested() {
+    ///             started.notify_one();
+    ///             sleep(Duration::from_millis(500)).await; // The job goes here.
+    ///             println!("job recorded: {}", node.command("done").await.is_ok());
+    ///         }
+    ///     });
+    ///     let stop = async {
+    ///         started.notified().await;
+    ///         node.stop().await
+    ///     };
+    ///     let (_, stopped) = tokio::join!(work, stop);
+    ///     Ok(stopped?)
+    /// }
+    /// ```
     pub async fn while_leader_graceful<F: Future>(
         &self,
         mut task: impl FnMut(Leadership, EndSignal) -> F,
@@ -203,12 +365,48 @@ impl<M: Snapshots> Node<M> {
 
     /// Changes the node's [priority](crate::Builder::priority) until it stops. The
     /// [status](Self::status) shows the new value, and [`options`](Self::options) the initial one.
+    ///
+    /// This and [`set_last_resort`](Self::set_last_resort) do not block, and work on any thread.
     pub fn set_priority(&self, priority: u32) {
         self.shared.mailbox.notify(Notice::Priority(priority));
     }
 
     /// Changes whether the node leads only as a [last resort](crate::Builder::last_resort), until
     /// it stops. Set it to keep leadership away from a node during maintenance.
+    ///
+    /// # Example
+    ///
+    /// The voter with the highest priority leads until it is marked for maintenance:
+    ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// use skiff::{Node, Role, transport::MemoryNetwork};
+    ///
+    /// async fn wait_until_leader(node: &Node) {
+    ///     while node.role() != Role::Leader {
+    ///         tokio::time::sleep(Duration::from_millis(10)).await;
+    ///     }
+    ///     println!("{} leads", node.id());
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let network = MemoryNetwork::new();
+    ///     let names = ["a", "b", "c"];
+    ///     let mut nodes = Vec::new();
+    ///     for (name, priority) in [("a", 0), ("b", 1), ("c", 2)] {
+    ///         let builder = Node::builder().id(name).priority(priority);
+    ///         nodes.push(builder.transport(network.transport()).peers(names).start().await?);
+    ///     }
+    ///     wait_until_leader(&nodes[2]).await;
+    ///
+    ///     println!("c becomes a last resort");
+    ///     nodes[2].set_last_resort(true);
+    ///     wait_until_leader(&nodes[1]).await;
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn set_last_resort(&self, last_resort: bool) {
         self.shared.mailbox.notify(Notice::LastResort(last_resort));
     }
@@ -219,6 +417,9 @@ impl<M: Snapshots> Node<M> {
     /// and accepts requests.
     ///
     /// This does not block and needs no runtime, so a watchdog thread can call it.
+    ///
+    /// The effect lasts until the node stops. Even a [last resort](crate::Builder::last_resort)
+    /// leads in place of an unavailable node.
     pub fn set_available(&self, available: bool) {
         self.shared.mailbox.notify(Notice::Available(available));
     }

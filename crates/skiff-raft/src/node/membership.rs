@@ -12,7 +12,8 @@ use crate::status::Status;
 /// Membership changes. Any node accepts them and forwards them to the leader. Each method returns
 /// once the change is committed, or after the [change timeout](crate::Options::change_timeout). The
 /// current or a later leader completes a change that has begun, even if its caller is gone.
-/// Repeating a request is safe.
+/// Repeating a request is safe. After an error, [`ChangeError::outcome`] tells whether the change
+/// may still happen.
 impl<M: Snapshots> Node<M> {
     /// Invites the new node at this address as a learner, which receives the log but does not vote.
     ///
@@ -25,6 +26,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Invites the new node at this address as a voter. It joins as a learner, and is promoted once
     /// it has caught up and all voters respond. Returns after the promotion.
+    ///
+    /// A new node first copies any [held feed](Self::hold_feed).
     ///
     /// # Errors
     ///
@@ -61,7 +64,8 @@ impl<M: Snapshots> Node<M> {
 
     /// Turns the named voter into a learner, which receives the log but does not vote. Succeeds if
     /// the member is a learner already, and cancels its pending promotion. A leader that is demoted
-    /// transfers leadership. The role is stored in the membership, so it outlasts a restart.
+    /// transfers leadership just after this returns. The role is stored in the membership, so it
+    /// outlasts a restart.
     ///
     /// # Errors
     ///
@@ -81,6 +85,12 @@ impl<M: Snapshots> Node<M> {
     }
 
     /// Replaces the named member with the new node at this address, in one step.
+    ///
+    /// The new node starts on an empty directory, with
+    /// [`forbid_bootstrap`](crate::Builder::forbid_bootstrap). Once it has caught up, one committed
+    /// change adds it and removes the old member, so the number of voters never drops. If only the
+    /// member's disk is gone, pass its own name and address. The crate's example `replace_member`
+    /// is a complete program.
     ///
     /// # Errors
     ///

@@ -28,6 +28,8 @@ impl<M: Snapshots> Node<M> {
     /// [command timeout](crate::Options::command_timeout), and still executes once. It works on any
     /// member, for any number of concurrent calls, and across a change of leader.
     ///
+    /// Each call borrows a [session](Self::session) from a pool that the node keeps.
+    ///
     /// # Errors
     ///
     /// As [`command`](Self::command). The outcome is unknown only after a timeout or a stop, or if a
@@ -51,11 +53,16 @@ impl<M: Snapshots> Node<M> {
     /// one hour by default, and counts it as a [session](crate::Builder::max_sessions). All callers
     /// share one space of keys, so prefix a key with its user if users do not trust each other.
     ///
+    /// The time counts from the key's first use, and a restore keeps the keys. A key costs no
+    /// further log entry. The order of a map's or a set's elements does not make two commands
+    /// differ.
+    ///
     /// # Errors
     ///
     /// - [`CommandError::KeyReused`] if the key was used for another command.
     /// - [`CommandError::ResponseLost`] for a repetition whose response was not recorded, because it
     ///   has over 64 KiB or the [cache](crate::Builder::max_session_bytes) was full.
+    /// - [`CommandError::SessionsFull`] for a new key while the cluster remembers too many.
     /// - Otherwise as [`command`](Self::command). After any error, it is safe to repeat the call.
     #[doc(alias("idempotency key", "deduplication"))]
     pub async fn command_with_key<By>(

@@ -39,6 +39,31 @@ impl<M: Snapshots> Node<M> {
     /// | [`AtLeast`](Consistency::AtLeast) | every command up to that [index](Self::command_indexed) |
     /// | [`Local`](Consistency::Local) | the commands that this node has applied |
     ///
+    /// The closure never sees a partly applied command. If it reads a durable state machine, it
+    /// blocks the calling thread for as long as the disk takes. Even a lookup in `skiff-redb` can
+    /// write cached pages, and so waits for a disk that hangs. If your runtime must stay responsive
+    /// then, read from a blocking thread.
+    ///
+    /// # Costs and limits of each level
+    ///
+    /// - A **linearizable** read also sees whatever an earlier linearizable read has seen, and a
+    ///   deposed leader cannot serve it. All waiting reads share one round of heartbeats. On a
+    ///   follower, the read also costs a round trip to the leader.
+    /// - A **lease** read is linearizable, at that cost, wherever there is no valid lease: on
+    ///   followers, while fewer than a quorum have enabled leases, and from a failed leadership
+    ///   transfer until the next election. [`Status::lease_ms`](crate::Status::lease_ms) shows
+    ///   whether a leader holds a lease.
+    /// - A **bounded-staleness** read is local if the node has confirmed within the bound, by its
+    ///   own clock, that it is current. Otherwise the read is linearizable.
+    /// - A read **at an index** waits until this node has applied that index, and needs no quorum.
+    /// - Successive **local** reads on one running node never see an older state, except while the
+    ///   node repairs its log. After a start, they wait until the node has replayed its log, or has
+    ///   joined and caught up. After a graceful stop, the node replays by itself all that it had
+    ///   applied. After a crash, and in a group, it needs a leader to learn which entries are
+    ///   committed.
+    ///
+    /// On a node whose state has diverged, any read may be wrong until the next comparison.
+    ///
     /// # Errors
     ///
     /// If the read needs a quorum, and no leader is known or a majority does not respond.
@@ -46,6 +71,67 @@ impl<M: Snapshots> Node<M> {
     /// `Local` and `AtLeast` wait for the [replay](Self::replayed), and fail with
     /// [`ReadError::NotReplayed`] on timeout. They still work on a stopped node whose state is in
     /// memory. A read is always safe to retry.
+    ///
+    /// # Example
+    ///
+    /// A node that is cut off serves local reads, and fails linearizable ones:
+    ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// use serde::{Deserialize, Serialize};
+    /// use skiff::{At, Client, Consistency, Node, StateMachine, transport::MemoryNetwork};
+    ///
+    /// #[derive(Clone, Default, Serialize, Deserialize)]
+    /// struct Price(u32);
+    ///
+    /// impl StateMachine for Price {
+    ///     type Command = u32;
+    ///     type Response = ();
+    ///
+    ///     fn apply(&mut self, price: u32, _: At) {
+    ///         self.0 = price;
+    ///     }
+    /// }
+    ///
+    /// async fn show(node: &Node<Price>, level: Consistency) -> Option<u32> {
+    ///     let result = node.read_within(level, Duration::from_millis(500), |price| price.0).await;
+    ///     match &result {
+    ///         Ok(price) => println!("{level:?}: {price}"),
+    ///         Err(error) => println!("{level:?}: {} ({error})", error.code()),
+    ///     }
+    ///     result.ok()
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn Error>> {
+    ///     let network = MemoryNetwork::new();
+    ///     let names = ["a", "b", "c"];
+    ///     let mut nodes = Vec::new();
+    ///     for name in names {
+    ///         let builder = Node::builder().state_machine(Price::default()).id(name);
+    ///         nodes.push(builder.transport(network.transport()).peers(names).start().await?);
+    ///     }
+    ///     let c = &nodes[2];
+    ///     c.replayed().await?;
+    ///     let client = Client::<Price>::with_transport(network.transport(), "skiff", names)?;
+    ///     client.command_once(10_u32).await?;
+    ///     assert_eq!(show(c, Consistency::Linearizable).await, Some(10));
+    ///
+    ///     println!("c is cut off, and the price becomes 20");
+    ///     network.cut("a", "c");
+    ///     network.cut("b", "c");
+    ///     client.command_once(20_u32).await?;
+    ///     assert_eq!(show(c, Consistency::Local).await, Some(10));
+    ///     assert_eq!(show(c, Consistency::Linearizable).await, None);
+    ///
+    ///     // A bounded-staleness read accepts the old price only while that is recent enough.
+    ///     tokio::time::sleep(Duration::from_millis(200)).await;
+    ///     assert_eq!(show(c, Consistency::max_age(Duration::from_secs(60))).await, Some(10));
+    ///     assert_eq!(show(c, Consistency::max_age(Duration::from_millis(100))).await, None);
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn read<T>(
         &self,
         consistency: Consistency,
@@ -122,6 +208,11 @@ impl<M: Snapshots> Node<M> {
     /// Waits until the node is [ready](Self::ready) and its state is current: the state machine has
     /// applied every command that the cluster acknowledged before this call. That needs a leader
     /// and a quorum, so there is no timeout.
+    ///
+    /// Await this before the first request. After a restart, a request waits for the replay, and
+    /// times out if the log is long. The node then logs a warning with the progress, which the
+    /// status shows as `applied` and
+    /// `replay_end`.
     ///
     /// # Errors
     ///

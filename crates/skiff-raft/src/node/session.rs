@@ -77,6 +77,9 @@ impl<M: Snapshots> Session<M> {
     /// As [`Node::command`]. If the [outcome](CommandError::outcome) is unknown, the command can be
     /// [retried](Self::retry). An [expired](CommandError::SessionExpired) session cannot be used
     /// again.
+    ///
+    /// An attempt that finds its session expired has no effect, but the outcome of earlier attempts
+    /// is then no longer known.
     pub async fn command<By>(
         &mut self,
         command: impl IntoCommand<M::Command, By>,

@@ -16,6 +16,32 @@ use crate::types::{MachineError, Malformed, catch};
 ///
 /// A serde value is decoded once while it is encoded. It is refused if it does not read back, if
 /// the encoding would change it, or if it is nested more than 1,023 levels deep.
+///
+/// # Limits of the check
+///
+/// The check compares structure, not numbers or text. It cannot bound recursion inside serde's own
+/// buffer, such as an untagged variant that holds only a `Box<Self>`. A `SocketAddrV6` keeps its
+/// scope ID and, as in JSON, loses its flow information.
+///
+/// A `skip_deserializing` field decodes as its default. Skiff recognizes such a field by decoding
+/// altered copies of the value, which takes several more passes. Skiff may refuse the value if the
+/// field is flattened and also has `skip_serializing_if`, or if another variant of the same tagged
+/// or untagged enum reads a field of the same name and type. `#[serde(skip)]` avoids both the
+/// passes and the refusal.
+///
+/// A type that is tagged, untagged or flattened, or has skipped a field, is encoded once more to
+/// find unknown fields. Other types take no extra pass.
+///
+/// A command that needs the extended form of MessagePack, and is the first to raise the cluster to
+/// feature level 3, waits for any membership change in progress.
+///
+/// # Stack use
+///
+/// Decoding uses up to 512 KiB of the caller's stack. A value that needs more stack, or has more
+/// than 511 levels of nesting, is decoded on a temporary thread that reserves 128 MiB of address
+/// space. With a tagged, untagged or flattened type or a `serde_json::Value`, the threshold is 128
+/// levels. If a node cannot start this thread for a committed command, the node stops. Raise the
+/// resource limits of the process, and restart the node.
 pub trait Encoded: Sized + Send + 'static {
     /// Encodes the value.
     ///

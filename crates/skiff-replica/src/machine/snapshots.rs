@@ -53,6 +53,44 @@ type Scrub = Box<dyn FnOnce() -> Result<(), MachineError> + Send>;
 /// Implemented for every state machine that is `Clone + Serialize + DeserializeOwned`. A storage
 /// engine, which must lack one of those traits, implements it itself. A type that wraps an engine
 /// uses [`forward!`](crate::forward), so that it keeps the engine's checks.
+///
+/// # Serde states
+///
+/// A large state is cloned, and the clone is written in the background. A clone would share a
+/// `Mutex`, an `RwLock` or an atomic inside an `Arc`, so commands wait while a state with such a
+/// type is encoded. They also wait while the fields with `#[serde(with)]` are hashed. If a large
+/// clone is then seen to change, that snapshot fails, and commands wait for the later ones. A type
+/// with its own `Serialize` is only sampled, so such a type must not hide a shared lock around or
+/// inside a collection of more than a few thousand elements.
+///
+/// # Engines
+///
+/// An engine must write its data and its log position in the same transaction:
+///
+/// 1. [`apply_batch`](Self::apply_batch) writes the effects of the commands together with the
+///    [batch record](Batch::stored). The record holds the log position, the emitted items and the
+///    responses of sessions. Without those responses, the nodes' session tables would diverge.
+/// 2. [`checkpoint`](Self::checkpoint) makes everything durable together with the [`Checkpoint`],
+///    and deletes the batch records. [`restore`](Self::restore) stores its checkpoint likewise.
+/// 3. [`opened_at`](Self::opened_at) returns the checkpoint and the batch records. The node resumes
+///    with the next command, and retries in sessions get their original responses.
+///
+/// A node refuses to start if the engine's data comes from another instance of the cluster, if the
+/// engine has data but the data directory is new, or if the engine has applied entries that the log
+/// lacks.
+///
+/// Reads run concurrently, so put a handle that is only `Send`, such as an SQLite connection, into
+/// a `Mutex`. `apply_batch` reaches the handle without locking, through `Mutex::get_mut`. A
+/// snapshot writer or a deferred query needs its own connection. Begin that connection's read
+/// transaction before `snapshot` or `defer_query` returns. In SQLite, that requires WAL mode and a
+/// first `SELECT`.
+///
+/// An engine must verify the data that it reads, and report a failure through
+/// [`on_corruption`](Self::on_corruption). Its state is compared with the other members' only if it
+/// has a [`digest`](StateMachine::digest); see also [`defer_digest`](Self::defer_digest) and
+/// [`scrub`](Self::scrub). With [`check_files`](Self::check_files), the node notices that the
+/// engine's files were deleted or replaced. With [`commit_reader`](Self::commit_reader), reads do
+/// not wait for a long command.
 pub trait Snapshots: StateMachine {
     /// The name of the snapshot encoding. A snapshot with another name is rejected.
     const CODEC: &'static str = "own";
@@ -67,6 +105,8 @@ pub trait Snapshots: StateMachine {
     /// Calls [`StateMachine::apply_and_emit`] for each command. An engine can use one transaction
     /// instead, and then needs no `apply`. It should call [`Batch::allow_early_end`].
     ///
+    /// Callers get their responses when this returns.
+    ///
     /// # Errors
     ///
     /// If a command cannot be decoded or the state machine fails. The node stops.
@@ -78,11 +118,16 @@ pub trait Snapshots: StateMachine {
     }
 
     /// Quickly captures a view of the state, between batches. The writer runs on another thread.
+    ///
+    /// To work without disk space, a backup encodes the state twice. This method must therefore
+    /// give the same bytes for the same state.
     fn snapshot(&self) -> Result<SnapshotWriter, MachineError>;
 
     /// The lowest [`VERSION`](StateMachine::VERSION) that restores a snapshot of the current state
     /// correctly. Snapshots and backups record it, so that older members can catch up until a new
     /// feature is used. A cluster's initial state records `VERSION`. Must not panic.
+    ///
+    /// For example, if version 2 adds a table, return 1 while that table is empty.
     fn snapshot_version(&self) -> u32 {
         Self::VERSION
     }
@@ -119,6 +164,11 @@ pub trait Snapshots: StateMachine {
     /// together with its [record](Batch::stored).
     ///
     /// Called after a number of commands, when idle, before log compaction and at shutdown.
+    ///
+    /// It may be called twice at the same position. With snapshots on demand, the node relies on it
+    /// in place of a snapshot. An engine that keeps this default, which stores nothing, then makes
+    /// the node report [`SnapshotAborted`](crate::Event::SnapshotAborted) instead of storing a
+    /// stub.
     ///
     /// # Errors
     ///

@@ -34,7 +34,8 @@ pub enum Finding {
         /// The likely cause.
         cause: Cause,
     },
-    /// An instance restored from a snapshot behaves differently from the original.
+    /// An instance restored from a snapshot behaves differently from the original. Look for a
+    /// `#[serde(skip)]` field. Serialize that field, or rebuild it with `#[serde(from = "..")]`.
     #[error(
         "the snapshot is incomplete: an instance restored after command {restored} returned \
          {second} for command {number}, but the original returned {first}; look for a field that \
@@ -58,7 +59,13 @@ pub enum Finding {
         /// The error or panic message.
         reason: String,
     },
-    /// A checker failed in a simulated cluster.
+    /// A checker failed in a simulated cluster. The failure names the checker:
+    ///
+    /// | Checker | Likely cause |
+    /// |---|---|
+    /// | `state_machine_safety`, `feed`, `equal_states` | The state machine is not deterministic. |
+    /// | `state_machine`, `no_panic` | An error or a panic, which the message or the trace shows |
+    /// | Any other | A bug in Skiff. Report the seed and the version. |
     #[error("seed {seed}: {failure}")]
     InCluster {
         /// The seed; pass it to [`Check::trace`](crate::Check::trace) to reproduce the run.
