@@ -818,6 +818,7 @@ declare namespace Node {
     /**
      * An idempotency key. The command is retried on any member, and a repetition within
      * `sessionTimeout` gets the first result. Another command with the key fails with `EKEYREUSED`.
+     * `{ key: undefined }` is an error, so omit the option for a request that has no key.
      */
     key?: string;
   }
@@ -1127,6 +1128,9 @@ interface NodeConstructor {
   /**
    * Reads a node's addresses, directory and peers from environment variables such as `SHOP_LISTEN`, for
    * the prefix `SHOP`. Without any, the node is a durable cluster of one on loopback.
+   *
+   * The suffixes are `LISTEN`, `ADVERTISE`, `PEERS`, `DATA_DIR`, `ID`, `CLUSTER`, `TLS` (a directory),
+   * `INSECURE`, `NO_BOOTSTRAP`, `REJOIN` and `LEARNER`.
    */
   env(prefix: string): Node.EnvOptions;
   /**

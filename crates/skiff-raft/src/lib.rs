@@ -92,6 +92,8 @@
 //! [`Node::backup`] writes a backup, which the module [`backup`] restores. [`recover`] saves a
 //! cluster that has lost its majority.
 //!
+//! [`Node`] describes a node's threads and logs, and tests with a paused clock.
+//!
 //! ## Replace the storage or the network
 //!
 //! Implement the traits in [`storage`] or [`transport`], and run the conformance suite of that
@@ -108,6 +110,8 @@ mod driver;
 mod environment;
 mod error;
 mod feed;
+#[cfg(doctest)]
+mod guides;
 mod host;
 #[doc(hidden)]
 pub mod internal;
@@ -188,37 +192,3 @@ pub mod disk {
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct FrontPage;
-
-/// Runs the programs in the guides as tests.
-#[cfg(doctest)]
-mod guides {
-    macro_rules! guides {
-        ($($name:ident: $page:literal,)*) => {
-            $(#[doc = include_str!(concat!("../../../docs/", $page))] struct $name;)*
-        };
-    }
-
-    guides! {
-        Feed: "feed.md",
-        Groups: "groups.md",
-        Guarantees: "guarantees.md",
-        Hosts: "hosts.md",
-        LargeState: "large-state.md",
-        Leadership: "leadership.md",
-        Monitoring: "monitoring.md",
-        NewVersions: "new-versions.md",
-        Options: "options.md",
-        Overload: "overload.md",
-        Providers: "providers.md",
-        Reads: "reads.md",
-        Replacing: "replacing.md",
-        Restore: "restore.md",
-        Runtime: "runtime.md",
-        Services: "services.md",
-        Skiff2014: "skiff-2014.md",
-        StateMachines: "state-machines.md",
-        Timers: "timers.md",
-        Tls: "tls.md",
-        Tutorial: "tutorial-library.md",
-    }
-}

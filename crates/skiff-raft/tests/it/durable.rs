@@ -109,12 +109,12 @@ async fn durable_soak() {
     killed_again_and_again(rounds.unwrap_or(LONG)).await;
 }
 
-/// The excerpt in `docs/state-machines.md` matches the example.
+/// The excerpt in `docs/large-state.md` matches the example.
 #[test]
 fn the_page_shows_the_example() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let example = fs::read_to_string(root.join("examples/durable_counter.rs")).unwrap();
-    let page = fs::read_to_string(root.join("../../docs/state-machines.md")).unwrap();
+    let page = fs::read_to_string(root.join("../../docs/large-state.md")).unwrap();
     let block = page
         .split("```rust,ignore\n")
         .skip(1)

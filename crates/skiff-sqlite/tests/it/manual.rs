@@ -1,4 +1,4 @@
-//! The example of `docs/new-versions.md`, deployed on three nodes.
+//! The README's example of a new command, deployed on three nodes.
 
 use std::{fs, path::Path};
 
@@ -82,9 +82,10 @@ async fn start<A: Application>(root: &Path, peers: &[String], number: usize) -> 
 
 #[test]
 fn the_page_shows_this_program() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/new-versions.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     let page = fs::read_to_string(path).unwrap();
-    let (_, block) = page.split_once("```rust,ignore\n").unwrap();
+    let (_, section) = page.split_once("\n### A new command\n").unwrap();
+    let (_, block) = section.split_once("```rust,ignore\n").unwrap();
     let (excerpt, _) = block.split_once("}\n```").unwrap();
     assert!(include_str!("manual.rs").contains(excerpt), "{excerpt}");
 }

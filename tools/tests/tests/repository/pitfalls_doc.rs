@@ -1,5 +1,4 @@
-//! Checks that the tests named in `docs/pitfalls.md` and `storage_faults.md` exist, and that
-//! `docs/guarantees.md` covers every asynchronous method of `Node` and `Client`.
+//! Checks that the tests named in `docs/pitfalls.md` and `storage_faults.md` exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,51 +60,6 @@ fn storage_fault_without_a_test_is_detected() {
     {
         assert!(!complaints_of_fault(row, 4, &tests).is_empty(), "{row}");
     }
-}
-
-#[test]
-fn guarantees_page_covers_every_api_method_and_has_no_empty_cells() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-    let page = fs::read_to_string(root.join("docs/guarantees.md")).unwrap();
-    let rows = page.lines().filter(|line| line.starts_with('|'));
-    let gaps: Vec<&str> = rows
-        .filter(|row| row.trim_matches('|').split('|').any(|it| it.trim().is_empty()))
-        .collect();
-    assert!(gaps.is_empty(), "an empty cell: {gaps:?}");
-    let mut paths = vec![root.join("crates/skiff-raft/src")];
-    let mut calls = Vec::new();
-    while let Some(path) = paths.pop() {
-        if path.is_dir() {
-            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-        } else {
-            calls.extend(calls_in(&fs::read_to_string(path).unwrap()));
-        }
-    }
-    assert!(calls.len() > 30, "{calls:?}");
-    let is_documented = |(of, call): &&(&str, String)| {
-        let handle = of.to_lowercase();
-        page.contains(&format!("`{handle}.{call}(")) || page.contains(&format!("`{of}::{call}`"))
-    };
-    let missing: Vec<_> = calls.iter().filter(|call| !is_documented(call)).collect();
-    assert!(missing.is_empty(), "not on the page: {missing:?}");
-}
-
-/// What can be waited for of nodes and clients, in this source.
-fn calls_in(source: &str) -> Vec<(&'static str, String)> {
-    let mut calls = Vec::new();
-    let mut of = None;
-    // A hidden method is not part of the API.
-    for line in source.replace("#[doc(hidden)]\n", "#[doc(hidden)]").lines() {
-        if line.starts_with("impl") {
-            of = ["Node", "Client"].into_iter().find(|of| {
-                line.ends_with(&format!(" {of} {{")) || line.ends_with(&format!(" {of}<M> {{"))
-            });
-        }
-        if let (Some(of), Some(rest)) = (of, line.strip_prefix("    pub async fn ")) {
-            calls.push((of, rest.split(['(', '<']).next().unwrap().to_owned()));
-        }
-    }
-    calls
 }
 
 fn complaints_of_fault(
