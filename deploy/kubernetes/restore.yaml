@@ -1,4 +1,4 @@
-# Restores the backup FILE onto a new volume for the first pod. See docs/restore.md.
+# Restores the backup FILE onto a new volume for the first pod. See docs/containers.md.
 
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -45,7 +45,7 @@ def run(workspace: Workspace, image: Path) -> None:
 
     site.shell(documented("Back up", GUIDE))
     (backup,) = (site.kubelet.claim("skiff-backup") or Path()).glob("*.backup")
-    site.shell(f"backup={backup.name}\n{documented('On Kubernetes', 'restore.md', index=1)}")
+    site.shell(f"backup={backup.name}\n{documented('Restore', GUIDE)}")
     require(site.require_whole() != instance, "the restored cluster is the old instance")
     revision = json.loads(site.etcdctl("get", "greeting", "-w", "json"))["header"]["revision"]
     require(revision > RESTORE_BUMP, f"the revision after the restore is {revision}")

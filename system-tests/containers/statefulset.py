@@ -156,7 +156,7 @@ def run(workspace: Workspace, image: Path) -> None:
     site.require_no_cluster_on(PODS)
     verified("three empty volumes create no second cluster")
 
-    restore = documented("On Kubernetes", "restore.md", index=1)
+    restore = documented("Restore", GUIDE)
     site.shell(f"backup={backup.name}\n{restore}")
     require(site.require_whole() != instance, "the restored cluster is the old instance")
     verified("the CronJob's backup restores every key")

@@ -27,6 +27,9 @@
 //! node on top sees no interruption. The same mechanism moves a plaintext cluster to TLS, one
 //! `Mode` at a time.
 //!
+//! The implementation is rustls with ring, without session resumption, early data or post-quantum
+//! key exchange.
+//!
 //! For etcd's deployments, the certificates can name hosts instead of identities; see `hosts`.
 //!
 //! # An example

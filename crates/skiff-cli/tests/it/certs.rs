@@ -124,9 +124,9 @@ impl Site {
         assert!(verdict.contains(reason) && !verdict.contains(": OK"), "{verdict}");
     }
 
-    /// Runs the blocks of docs/certificates.md that are marked as `language`.
+    /// Runs the blocks of docs/tls.md that are marked as `language`.
     fn run_manual(&self, language: &str) {
-        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/certificates.md");
+        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/tls.md");
         let page = fs::read_to_string(page).unwrap();
         let fence = format!("```{language}\n");
         let blocks = page.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap());

@@ -1,4 +1,7 @@
 //! Runs the shell commands in the manual, and checks the commands and flags that it mentions.
+//!
+//! The pages in `guides/` run in the same way. They stage the faults and variants that the manual
+//! only describes.
 
 use std::{
     collections::HashSet,
@@ -20,9 +23,23 @@ use crate::common::{SHORT_TIMEOUT_MS, SKIFF, TIMEOUT_VARIABLE, Wait, output_text
 /// The timeout for all commands of one page.
 const TIMEOUT: Duration = Duration::from_secs(50);
 /// These pages run with the program's default timeouts. The others get short ones, to save time.
-const WITH_DEFAULT_TIMEOUTS: [&str; 2] = ["docs/tutorial-server.md", "docs/upgrading.md"];
+const WITH_DEFAULT_TIMEOUTS: [&str; 2] = ["docs/tutorial-server.md", UPGRADE];
+const UPGRADE: &str = "crates/skiff-cli/tests/it/guides/upgrade.md";
 /// A page with this link expects its reader to have run that section of the tutorial.
-const PRACTICE_CLUSTER: &str = "](tutorial-server.md#create-the-cluster)";
+const PRACTICE_CLUSTER: &str = "tutorial-server.md#create-the-cluster)";
+/// Commands that wait for a leader. On a busy test host, that can outlast their default timeout.
+const REQUESTS: [&str; 10] = [
+    "skiff put ",
+    "skiff get ",
+    "skiff backup ",
+    "skiff compare",
+    "skiff transfer ",
+    "skiff member add ",
+    "skiff member promote ",
+    "skiff member demote ",
+    "skiff member remove ",
+    "skiff member replace ",
+];
 
 fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap()
@@ -38,9 +55,26 @@ fn blocks_of(text: &str) -> impl Iterator<Item = &str> {
 fn script_of(page: &str) -> String {
     let text = read(page);
     let blocks = blocks_of(&text).filter(|block| !block.contains("cargo "));
-    let script: String = blocks.collect();
+    let mut script: String = blocks.collect();
     assert!(script.contains("skiff "), "{page} has no commands");
-    if text.contains(PRACTICE_CLUSTER) { practice_cluster() + &script } else { script }
+    if text.contains(PRACTICE_CLUSTER) {
+        script.insert_str(0, &practice_cluster());
+    }
+    script.lines().map(with_waiting).collect::<Vec<_>>().join("\n")
+}
+
+/// Lets a line wait for the cluster, because a script leaves no time between two commands.
+fn with_waiting(line: &str) -> String {
+    let command = line.trim_start();
+    if command == "skiff doctor" {
+        return "until skiff doctor; do sleep 0.2; done".to_owned();
+    }
+    match REQUESTS.into_iter().find(|request| command.starts_with(request)) {
+        Some(request) if !command.contains("--timeout") => {
+            command.replacen(request, &format!("{request} --timeout 30s "), 1)
+        }
+        _ => line.to_owned(),
+    }
 }
 
 /// The tutorial's commands that create the practice cluster.
@@ -140,8 +174,8 @@ fn recovering_from_outages() {
 }
 
 #[test]
-fn the_concepts() {
-    run("docs/concepts.md");
+fn checking_a_cluster() {
+    run("docs/monitoring.md");
 }
 
 #[test]
@@ -151,7 +185,7 @@ fn keeping_a_large_state() {
 
 #[test]
 fn taking_snapshots() {
-    run("docs/snapshots.md");
+    run("crates/skiff-cli/tests/it/guides/snapshots.md");
 }
 
 #[test]
@@ -166,18 +200,28 @@ fn taking_backups() {
 
 #[test]
 fn restoring_a_cluster() {
-    run("docs/restore.md");
+    run("crates/skiff-cli/tests/it/guides/restore.md");
 }
 
 #[test]
 fn replacing_a_node() {
-    run("docs/replacing.md");
+    run("crates/skiff-cli/tests/it/guides/replacement.md");
+}
+
+#[test]
+fn a_learner_moves_and_a_removed_node_returns() {
+    run("crates/skiff-cli/tests/it/guides/members.md");
+}
+
+#[test]
+fn a_corrupt_entry_and_a_moved_directory_are_repaired() {
+    run("crates/skiff-cli/tests/it/guides/faults.md");
 }
 
 #[test]
 #[ignore = "needs the latest released program in OLD_SKIFF: `just upgrade-test`"]
 fn upgrading_and_rolling_back() {
-    run("docs/upgrading.md");
+    run(UPGRADE);
 }
 
 #[test]
@@ -267,7 +311,7 @@ fn every_command_that_a_page_names_is_known() {
 #[test]
 fn every_option_that_a_guide_names_is_known() {
     let guides =
-        ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/snapshots.md"];
+        ["docs/options.md", "docs/operating.md", "docs/configuration.md", "docs/deployment.md"];
     let helps = ["serve", "backup", "status"].map(|command| help_after(&[command]).unwrap());
     let mut count = 0;
     for (page, option) in guides

@@ -141,7 +141,7 @@ fn certificates_from_the_manuals_openssl_recipe_run_a_cluster() {
     if !has_openssl() {
         return;
     }
-    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/certificates.md");
+    let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/tls.md");
     let manual = fs::read_to_string(manual).unwrap();
     let recipe = manual.split_once("```bash\n").unwrap().1.split_once("skiff cert show").unwrap().0;
     let ecdsa = "ec -pkeyopt ec_paramgen_curve:P-256";

@@ -1,15 +1,17 @@
 //! Runs the commands of `docs/deployment.md` on hosts in separate network namespaces, under a
 //! checked load: setup with host names and TLS, a CA rotation, a partition and a node replacement.
+//! The same hosts then run the restore of `docs/backups.md`.
 
 use std::sync::{Arc, Mutex};
 
-use skiff::{Status, Tls};
+use skiff::{Client, Status, Tls};
+use skiff_kv::Kv;
 
 use crate::{
     clients::{Clients, UNHURRIED, get},
-    common::{SHORT_TIMEOUT_MS, output_text},
+    common::{SHORT_TIMEOUT_MS, eventually, output_text},
     history::{End, History},
-    lab::{Lab, NODES, addresses, block, rotate_ca},
+    lab::{Lab, NODES, addresses, block, restore_step, rotate_ca},
     store::{Action, Op},
 };
 
@@ -82,11 +84,40 @@ fn scenario(lab: &Lab) {
 
     clients.stop();
     lab.run("skiff compare --nodes a.example.com:7001,b.example.com:7001,d.example.com:7001");
+    read_all_keys(lab, &admin, &history);
+
+    restore(lab);
+    // A client stays bound to the first instance that it reached.
+    read_all_keys(lab, &lab.admin(), &history);
+    history.verify("the deployment guide in network namespaces");
+}
+
+/// Adds a read of each key from `d` to the history.
+fn read_all_keys(lab: &Lab, admin: &Client<Kv>, history: &History) {
     for key in history.keys() {
         let invoked = history.now();
-        let end = lab.runtime.block_on(get(&admin, Some("d.example.com:7001"), &key));
+        let end = lab.runtime.block_on(get(admin, Some("d.example.com:7001"), &key));
         assert!(matches!(end, End::Answered(_)), "{key} cannot be read");
         history.note(Op { key, action: Action::Get }, invoked, end);
     }
-    history.verify("the deployment guide in network namespaces");
+}
+
+/// Backs up the cluster and restores it, with `d` in the place of the guide's `c`.
+fn restore(lab: &Lab) {
+    let hosts = ["a", "b", "d"];
+    lab.on("c", "stop_node TERM");
+    lab.run("skiff backup orders.backup --force --nodes a.example.com:7001 --timeout 30s");
+    lab.run("scp orders.backup a.example.com:");
+    lab.on("a", &restore_step("1. Verify the backup"));
+    for host in hosts {
+        lab.on(host, &restore_step("2. Stop all nodes"));
+    }
+    lab.on("a", &restore_step("3. Restore on one node"));
+    for host in hosts {
+        lab.on(host, &restore_step("4. Start all nodes"));
+        // Unlike systemd, its stand-in does not wait until the node listens.
+        let probe = format!("skiff status --json --nodes {host}.example.com:7001");
+        eventually("the node's start", || lab.shell(&probe).status.success());
+    }
+    lab.run(&restore_step("5. Add the other nodes").replace("c.example.com", "d.example.com"));
 }

@@ -57,10 +57,11 @@ sudo() {
     fi
 }
 
-# Starts the installed unit's command as the unit's user.
+# Starts the installed unit's command as the unit's user, or stops it.
 systemctl() {
     local unit=/etc/systemd/system/skiff.service
-    [[ $* == "enable --now skiff" ]] || return 0
+    [[ $* != "stop skiff" ]] || stop_node TERM
+    [[ $* == "enable --now skiff" || $* == "start skiff" ]] || return 0
     sudo -u "$(sed -n 's/^User=//p' $unit)" $(sed -n 's/^ExecStart=//p' $unit) >>~/journal 2>&1 </dev/null &
 }
 

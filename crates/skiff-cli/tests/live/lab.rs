@@ -16,7 +16,7 @@ use crate::common::{SKIFF, TIMEOUT, eventually, finish, output_text, print_line,
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 pub(crate) const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// The steps of `docs/certificates.md`, each with its files and its check.
+/// The steps of a CA rotation in `docs/tls.md`, each with its files and its check.
 pub(crate) fn rotate_ca(lab: &Lab, admin: &Client<Kv>) {
     let step = |name: &str, files: &str, is_done: &dyn Fn(&TlsStatus) -> bool| {
         lab.run(&format!(
@@ -39,9 +39,19 @@ pub(crate) fn rotate_ca(lab: &Lab, admin: &Client<Kv>) {
 
 /// The `index`th shell block after a heading of the guide.
 pub(crate) fn block(heading: &str, index: usize) -> String {
-    let guide = fs::read_to_string(Path::new(REPOSITORY).join("docs/deployment.md")).unwrap();
+    block_of("docs/deployment.md", "```sh\n", heading, index)
+}
+
+/// The commands of a step of the restore. They are marked as `bash`, because the `sh` blocks of
+/// their page run on one machine.
+pub(crate) fn restore_step(heading: &str) -> String {
+    block_of("docs/backups.md", "```bash\n", heading, 0)
+}
+
+fn block_of(page: &str, fence: &str, heading: &str, index: usize) -> String {
+    let guide = fs::read_to_string(Path::new(REPOSITORY).join(page)).unwrap();
     let section = guide.split_once(&format!("# {heading}")).unwrap().1;
-    section.split("```sh\n").nth(index + 1).unwrap().split_once("```").unwrap().0.to_owned()
+    section.split(fence).nth(index + 1).unwrap().split_once("```").unwrap().0.to_owned()
 }
 
 pub(crate) fn addresses(hosts: [&str; 3]) -> Vec<String> {

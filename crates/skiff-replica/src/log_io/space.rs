@@ -30,6 +30,11 @@
 //! A feed hold keeps the log from shrinking, so each refusal names the oldest hold. A host's group
 //! with a hold also leaves a *margin* above the watermark, in which the other groups go on.
 //!
+//! A leader that reaches its reserve transfers leadership if another voter has space. It also
+//! refuses commands if no quorum is possible without a follower whose disk is full. A follower that
+//! cannot write redirects reads. The log is preallocated, so a node can accept commands for a while
+//! after another program has filled the volume.
+//!
 //! [`space_policy`] has the thresholds and their arithmetic. This module keeps the state.
 //!
 //! # An example

@@ -20,6 +20,25 @@
 //!
 //! A backup or a transfer of an older snapshot would delay the new snapshot, so the node ends it.
 //!
+//! The rescue lasts until there is space for the held feed too. A node that restarts before then
+//! needs another member for the held commands that it has not saved.
+//!
+//! # Displaced files
+//!
+//! A node may have acknowledged writes to files that were already deleted. Those writes are in the
+//! state machine too, so the snapshot saves them. What follows depends on the files:
+//!
+//! - **The snapshot's file.** The new snapshot replaces it, and writes resume. That is impossible
+//!   for a snapshot that the node had received but not yet loaded, so that its status shows
+//!   `applied` below `snapshot`. After a restart, that node rejoins.
+//! - **The whole directory.** The node stores no snapshot in another directory that has taken the
+//!   same path.
+//! - **The state machine's file.** SQLite puts its file back by itself. With redb, all snapshots
+//!   are full until a restart. The restarted node replays its log on the file that it finds, or
+//!   restores the snapshot if that file is missing or too old.
+//!
+//! # Detection
+//!
 //! | Finding | When the node notices |
 //! |---|---|
 //! | A log entry is corrupt | When it is read for a member or a feed, or a host reclaims space |

@@ -1,5 +1,7 @@
 //! The file FORMER-MEMBERS: the membership of the cluster that this directory was restored or
-//! recovered from. The node looks at those addresses for a second restore or recovery.
+//! recovered from. The node looks at those addresses for a second restore or recovery, until its
+//! cluster has as many members as before. A second restore at a new address, or a second import of
+//! etcd's snapshot, is found only through the peer list.
 //!
 //! The file holds an encoded membership, followed by its CRC-32C.
 

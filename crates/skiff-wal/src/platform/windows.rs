@@ -1,6 +1,11 @@
 //! Windows 10 and later, on NTFS. The standard library opens files with `FILE_SHARE_DELETE` and
 //! renames with POSIX semantics where needed, so an open file can be replaced or removed. Files
 //! inherit the access control list of their directory.
+//!
+//! A virus scanner or a backup program that has a file open can keep Skiff from changing that file.
+//! A node leaves such a file for later if it is obsolete. For any other file, the operation waits
+//! up to five seconds and then fails. A running node repeats most such operations, as on a full
+//! disk, but a start fails.
 
 use std::{
     fs::{self, File, OpenOptions},
