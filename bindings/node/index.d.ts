@@ -447,6 +447,8 @@ declare namespace Node {
     stalled_ms: number | null;
     /** Set on a leader that cannot commit its entries. */
     commit_stalled_ms?: number;
+    /** Whether the `skiff` server runs the node. Absent if the node's release is too old to report it. */
+    server?: boolean;
     /** Milliseconds since the state machine last made progress, while it has entries to apply. */
     pending_apply_ms: number | null;
     /** The first and the last index of the entries that the state machine is applying. */

@@ -225,6 +225,11 @@ final name once it is complete, synced and verified. Until then it is FILE.….u
 interrupted backup removes. --timeout limits how long a node may be silent, not the whole backup.
 Without a quorum, use --local or --data-dir.
 
+The node must use TCP. The download resumes after a broken connection. A node that has restarted
+without a quorum, and so cannot replay its log, refuses --local and snapshots with ENOTREPLAYED. In
+a data directory, --force replaces only a backup. On Windows, --keep leaves an empty file
+.skiff-lock in the directory.
+
 With `-`, the backup goes to stdout and the result to stderr, also with --json. After a failure, the
 exit code is not 0 and `skiff restore` rejects the partial output. The shell empties the target of
 `>` even then, so write to a new name. Only with --data-dir does `-` need a temporary file, in
@@ -246,6 +251,8 @@ Run it on one node only: each restore creates a separate cluster.
 A restore reads the backup once, in bounded memory. If it fails or is interrupted, it removes the
 files that it created. A new name must not be empty or contain control characters.
 
+If the certificate names another cluster than the backup does, the restore renames the cluster.
+
 A snapshot of etcd is imported with its revisions, history, leases, users and roles. Its data must
 fit in memory.
 
@@ -266,6 +273,10 @@ Example:
 Prints which data is kept and which may be lost, and asks for confirmation. The node becomes the
 only member of a new instance, which rejects the old members. The original files stay in the
 directory as aside-N-*. Works for any state machine, and needs free space for a copy of the data.
+
+The aside-N-* files include a report. The state machine's own files, such as redb's, are quarantined
+unread and rebuilt, except with snapshots on demand. The command refuses if a member runs but needs
+a certificate, so give --tls in a cluster with TLS.
 
 With several survivors, run --dry-run on each and recover the one whose last entry (INDEX/tTERM)
 has the highest term, then the highest index.

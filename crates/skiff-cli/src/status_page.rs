@@ -16,6 +16,28 @@
 //! For example, when a follower loses its leader, its next status names no leader. The monitor logs
 //! that as an event, and marks the current interval of the charts as leaderless. The next report
 //! has the state `no_leader`, and a survey adds the doctor's findings.
+//!
+//! # Measurements
+//!
+//! The page keeps the last 100 events, and five minutes of one sample per second:
+//!
+//! | Series | Measurement |
+//! |---|---|
+//! | commits | Rise of the commit index, including internal entries |
+//! | requests | `skiff_calls_total` of this node, including status queries |
+//! | commit, p99 | Mean and estimated p99 of `skiff_replication_seconds` |
+//! | disk | Mean of `skiff_write_seconds` |
+//! | slowest member | The largest number of committed entries that any member lacks |
+//!
+//! A follower samples the leader's mean and the slowest member only while the page is open.
+//!
+//! # Cost and access
+//!
+//! While a page is visible, and for five seconds afterwards, the node queries each member at most
+//! once per second, with its own certificate. The page is part of the binary, and all its URLs are
+//! relative. Its Content-Security-Policy allows only its own scripts, and forbids framing and the
+//! parsing of strings as markup. If the node does not answer, the page greys out its data and
+//! reconnects by itself.
 
 mod events;
 mod history;

@@ -24,7 +24,8 @@ const PAIR_OVERHEAD: usize = 160;
 /// An in-memory key-value store, ordered by key.
 ///
 /// Clones share their data and copy on write, so taking a snapshot does not delay writes, whatever
-/// the size of the store.
+/// the size of the store. The store computes its digest instantly, so a comparison does not delay
+/// writes either.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Pairs")]
 pub struct Kv {

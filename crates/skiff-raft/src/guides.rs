@@ -16,7 +16,6 @@ guides! {
     LargeState: "large-state.md",
     Leadership: "leadership.md",
     NewVersions: "new-versions.md",
-    Options: "options.md",
     Overload: "overload.md",
     Providers: "providers.md",
     Skiff2014: "skiff-2014.md",

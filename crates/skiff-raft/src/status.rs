@@ -60,7 +60,7 @@ pub struct Status {
     #[doc(alias = "lastAppliedCommitIndex")]
     pub applied: u64,
     /// The last index in the newest snapshot; 0 if there is none. The cluster's initial state
-    /// counts as a snapshot.
+    /// counts as a snapshot. So does a stub, which the count of snapshots taken omits.
     pub snapshot: u64,
     /// The last index at which this node's state matched the majority's; `None` if there has been
     /// no comparison since the node started.

@@ -150,7 +150,8 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Whether the holder of a client certificate may send commands. Set it to `false` if a front
     /// end on each node decides which commands its clients may cause. It applies to the TLS of the
-    /// default transport.
+    /// default transport. If you build your own `TcpTransport`, also set `client_commands(false)`
+    /// on its builder.
     const CLIENT_COMMANDS: bool = true;
 
     /// Migrates a serde state restored from a snapshot of the older version `from`. A type that
@@ -187,6 +188,9 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Whether `command` only removes data. A leader that refuses writes for its quota, or for lack
     /// of disk space, still accepts such commands, for as long as its disk reserve lasts.
+    ///
+    /// Such commands use the reserve only outside sessions, so a `Client` sends them again without
+    /// a session if the leader refuses them as full.
     fn frees_space(command: &Self::Command) -> bool {
         let _ = command;
         false
@@ -218,7 +222,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// firing takes a commit, so one command should handle all deadlines that have passed.
     ///
     /// A client can send that command too. A timer that stays due and unchanged is slowed down. A
-    /// panic in `apply` on its command stops every node.
+    /// panic in `apply` on its command stops every node. The node's error says that a timer caused
+    /// the failing entry, unless the timer was set in the same batch of entries.
     ///
     /// The node emits [`Event::TimerFailed`](crate::Event::TimerFailed) and logs a warning if this
     /// method panics, the command is too large or requires a newer version than a member has, or

@@ -49,6 +49,8 @@ Succeeds if the member is a voter already. Without --timeout, waits until the le
 progress for 30 s. After a timeout (exit code 4), the leader still completes the promotion;
 `skiff member demote NAME` cancels it.
 
+Fails if the learner is not connected. After exit code 1, nothing has changed.
+
 Example:
   skiff member promote n4")]
     Promote(RoleChange),
@@ -57,17 +59,30 @@ Example:
 Succeeds if the member is a learner already, and cancels its pending promotion. A leader that is
 demoted transfers leadership. The last voter cannot be demoted.
 
+Fails if too few other voters respond. After exit code 1, nothing has changed.
+
 Example:
   skiff member demote n4")]
     Demote(RoleChange),
     /// Remove a member; it keeps its data and does not rejoin by itself
     #[command(after_help = "\
+The last voter cannot be removed. Fails for a name that is not a member, even if an earlier command
+removed that member.
+
 Example:
   skiff member remove n3")]
     Remove(MemberRemove),
     /// Replace a member with a new, empty node in one step
     #[command(after_help = "\
 Without --timeout, waits until the node has joined, or has made no progress for 30 s.
+
+A second replacement of a voter supersedes a pending one, and removes its node. Replacing a running
+member with itself changes nothing. If an unrelated node answers at the old member's address, omit
+that address from --nodes.
+
+A learner is replaced by a learner, and is removed once the new node has applied the log. After a
+timeout, repeat the command, because no leader takes that last step by itself. To turn to another
+node instead, remove the first one.
 
 Example:
   skiff member replace n3 127.0.0.1:7005")]

@@ -34,6 +34,10 @@ Example:
 Given a directory, inspects every snapshot in it. The node may be running. A snapshot of etcd is
 loaded into memory.
 
+`sessions` counts the clients' sessions, and `terms` the leaders' terms that the file remembers.
+`machine` gives the version and the encoding of the state machine. With --json, the field `stub` is
+true for a stub.
+
 Exit codes:
   0  intact
   1  no snapshot was found, or a newer version of skiff wrote it

@@ -35,12 +35,15 @@ pub(crate) struct EtcdArgs {
     /// Default: from --etcd.
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     etcd_advertise: Vec<String>,
-    /// Show the peer URLs in etcd's member list with http or https, instead of skiff
+    /// Show the peer URLs in etcd's member list with http or https, instead of skiff.
+    ///
+    /// The URL's address is the member's --advertise address. The peer port is unaffected.
     #[arg(long, value_parser = parse_scheme, value_name = "SCHEME", hide_short_help = true)]
     etcd_peer_scheme: Option<Scheme>,
     /// Limit on the keys and their history, which are held in memory.
     ///
-    /// The leader's setting applies. Default: 2GiB.
+    /// The leader's setting applies. A node warns at its start if the quota exceeds its memory
+    /// limit. Default: 2GiB.
     #[arg(long, value_parser = size::parse, value_name = "SIZE")]
     etcd_quota: Option<u64>,
     /// Compact automatically, keeping this many revisions.
@@ -72,7 +75,8 @@ pub(crate) struct EtcdArgs {
     #[arg(hide_short_help = true)]
     etcd_max_txn_ops: Option<usize>,
     /// Threads that serve etcd connections, up to 64. With 1, the node's own thread serves them.
-    /// Default: one less than the available cores, from 1 to 8
+    /// The CPU affinity and a container's CPU limit bound the available cores. Default: one less
+    /// than the available cores, from 1 to 8
     #[arg(long, value_name = "COUNT", hide_short_help = true)]
     etcd_threads: Option<usize>,
     /// A login expires after this long without use. Default: 5m

@@ -144,6 +144,9 @@ pub(crate) struct Serve {
     ///
     /// Set it on every member. Default: `invitation` for a cluster created by `skiff init`,
     /// otherwise `listed`.
+    ///
+    /// With `open`, an empty node replaces the member of its name at any address. If a member can
+    /// dial the node, the addresses in its --peers may be outdated.
     #[arg(long, value_enum, value_name = "POLICY", help_heading = CLUSTER)]
     pub(crate) admission: Option<Admission>,
     /// Create a single-node cluster in an empty directory; prefer `skiff init`.
@@ -163,6 +166,9 @@ pub(crate) struct Serve {
     /// If this node was removed or has diverged, rejoin as a new node
     ///
     /// Its data is quarantined, not deleted.
+    ///
+    /// A node that was down during its removal also rejoins, if it learns of the removal within ten
+    /// seconds of its start, and before it has found a leader.
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) rejoin: bool,
     /// Allow listening on non-loopback addresses, without encryption or authentication
@@ -187,7 +193,8 @@ pub(crate) struct Serve {
     metrics_insecure: bool,
     /// Report the date of the newest backup in this directory as a metric.
     ///
-    /// Give the directory of `skiff backup --keep`.
+    /// Give the directory of `skiff backup --keep`. The metric is the time of this instance's
+    /// newest backup, or 0 if there is none.
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     #[arg(help_heading = MONITORING)]
     pub(crate) backup_dir: Option<PathBuf>,

@@ -172,6 +172,8 @@ impl<M: Snapshots> Builder<M> {
     /// Applies each batch that has a command for which `is_slow` holds on a blocking thread. A node
     /// that is not [isolated](Self::isolated) then saves its thread switches for quick commands,
     /// and a rare slow one still delays no heartbeat. Call it after the state machine is set.
+    ///
+    /// Turn isolation off only if the runtime has no other work, as in `skiff serve`.
     pub fn offload(self, is_slow: fn(&M::Command) -> bool) -> Self {
         self.offload_encoded(move |bytes| M::Command::decode(bytes).is_ok_and(|one| is_slow(&one)))
     }

@@ -16,6 +16,7 @@ use skiff_replica::{Event, Index, Outcome, State};
 
 use crate::{
     Condition, Impact,
+    condition::catalog::DISK_FULL,
     status::{PeerStatus, Status},
 };
 
@@ -369,7 +370,9 @@ impl NodeMetrics {
             // A condition is a reason why the node refuses requests or soon will. Its series
             // appears when it first occurs. This one is registered at once, so that a healthy node
             // exports the metric too.
-            conditions: condition_gauge(node, "disk-full", Impact::Degraded).into_iter().collect(),
+            conditions: condition_gauge(node, DISK_FULL.code, Impact::Degraded)
+                .into_iter()
+                .collect(),
             transport: BTreeMap::new(),
             leader_changes: counter("skiff_leader_changes_total"),
             election_timeouts: counter("skiff_election_timeouts_total"),

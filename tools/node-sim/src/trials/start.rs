@@ -1,5 +1,5 @@
-//! The trials of "When another program fills the volume" in `docs/storage-faults.md`, in which a
-//! start creates a segment of the log.
+//! The trials of "A volume without any free space" in `docs/limits.md`, in which a start creates a
+//! segment of the log.
 //!
 //! That segment competes with the file `START-SPACE`. The file comes first if the segment is only
 //! created ahead of time, and the segment comes first if the start needs it. In both trials, a

@@ -1,4 +1,4 @@
-//! The trial of the last check that a node makes when it stops (`docs/storage-faults.md`).
+//! The trial of the last check that a node makes when it stops (`Node::stop`).
 //!
 //! A standalone node loses its log's segment, or a group loses its directory, too shortly before
 //! the stop for any other check. The stop must then save the state in a snapshot, or fail.

@@ -11,7 +11,8 @@ use crate::parse;
 Runs three child processes with durable logs, and removes their data afterwards. Exit code 5 if an
 acknowledged write is missing or the nodes diverge.
 
-With --ui, the cluster runs until Ctrl-C, and a web page shows each failover.
+With --ui, the cluster runs until Ctrl-C, and a web page shows each failover. The load is then up to
+100 writes per second, and the demo runs in bounded space.
 
 Example:
   skiff demo

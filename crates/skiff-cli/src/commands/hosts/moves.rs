@@ -57,7 +57,8 @@ pub(super) struct Common {
     name: String,
     #[command(flatten)]
     nodes: Nodes,
-    /// Print the result as a JSON object
+    /// Print the result as a JSON object, with the fields name, total, moved, failed, unreachable
+    /// and avoided
     #[arg(long)]
     json: bool,
 }

@@ -189,6 +189,10 @@ impl<M: Snapshots> Builder<M> {
     /// The state machine's files are then this node's only copy of the state. If they are lost, the
     /// node fetches a snapshot from another member; without one, it does not start. The option can
     /// differ between members and between runs.
+    ///
+    /// [`build`](Self::build) fails for a state machine that makes no checkpoints. After the option
+    /// is turned off, the last stub stays until the next snapshot displaces it. A custom store
+    /// needs no change.
     pub const fn snapshots_on_demand(mut self, enabled: bool) -> Self {
         self.options.snapshots_on_demand = enabled;
         self
@@ -313,6 +317,10 @@ impl<M: Snapshots> Builder<M> {
     /// 10% faster than another's. If that bound is broken, a lease read can be stale; nothing else
     /// depends on it. After a leader's crash, the election waits for `min_election_timeout`.
     ///
+    /// A lease lasts `min_election_timeout` divided by one plus the drift: 136 ms with the default
+    /// timeout and a drift of 0.1. Heartbeats renew the lease, so keep their interval well below
+    /// that length. A node that starts with this option does not vote for `min_election_timeout`.
+    ///
     /// Before restarting a node without this option or with a lower `min_election_timeout`, leave it
     /// stopped for the old timeout.
     pub const fn lease_reads(mut self, max_clock_drift: f64) -> Self {
@@ -322,6 +330,14 @@ impl<M: Snapshots> Builder<M> {
 
     /// This node's priority as a leader. A leader transfers leadership to a healthy, up-to-date voter
     /// whose priority is higher than its own. Any voter can still win an election. Default: 0.
+    ///
+    /// The leader waits until that voter has been *fit* for three times `max_election_timeout`: up
+    /// to date, applying its entries, with disk space and a quorum in reach. A voter whose log
+    /// writes take over a third of `max_election_timeout` is unfit. If the voter soon loses the
+    /// leadership again, the wait doubles, up to 64 times its first length.
+    ///
+    /// Priorities undo a manual transfer. A leader whose disk stays far slower than those of a
+    /// quorum transfers leadership, whatever its priority.
     pub const fn priority(mut self, priority: u32) -> Self {
         self.options.priority = priority;
         self
@@ -330,6 +346,9 @@ impl<M: Snapshots> Builder<M> {
     /// Makes this voter lead only while no other can, as suits a tie-breaker at a distant site. It
     /// is the last choice as a successor, whatever its priority. If it is elected, it transfers
     /// leadership as soon as another voter has applied its log. Default: `false`.
+    ///
+    /// Such a voter must win an election if no other voter has the newest entries. The transfer
+    /// does not depend on its own election timeouts, and leader tasks may start on it meanwhile.
     pub const fn last_resort(mut self, last_resort: bool) -> Self {
         self.options.last_resort = last_resort;
         self
