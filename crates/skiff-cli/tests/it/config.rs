@@ -264,7 +264,7 @@ fn conflicts_and_requirements_hold_across_sources() {
         &["skiff.toml:2", "cannot be used with", "environment variable SKIFF_NO_BOOTSTRAP"],
     );
     assert_refused(&setup.check(&[], &["--dev"]), &["skiff.toml:1", "flag --dev"]);
-    assert_refused(&setup.check(&[("SKIFF_WAIT", "maybe")], &[]), &["SKIFF_WAIT", "`maybe`"]);
+    assert_refused(&setup.check(&[("SKIFF_REJOIN", "maybe")], &[]), &["SKIFF_REJOIN", "`maybe`"]);
     assert_refused(&Setup::new("dev = false").check(&[], &[]), &["--data-dir", "SKIFF_DATA_DIR"]);
 }
 
