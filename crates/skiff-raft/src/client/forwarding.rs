@@ -39,8 +39,13 @@ impl Cluster {
             // A request to a leader that has lost power would stay unanswered after the election.
             () = await_change_of_leader(link, leader, deadline) => return None,
         };
-        // A leader with a full disk cannot record the time, but accepts commands that free space.
-        let has_responded = matches!(time, Attempt::Answered(Ok(_) | Err(Refused::Full { .. })));
+        let has_responded = match &time {
+            Attempt::Answered(Ok(_)) => true,
+            // Such a leader cannot record the time. But it explains its refusal, and with a full
+            // disk it accepts commands that free space.
+            Attempt::Answered(Err(refused)) => refused.is_by_storage(),
+            _ => false,
+        };
         // A slow handshake with the leader may have finished meanwhile.
         if !has_responded || self.can_reach(&leader.address, Instant::now()).await {
             return None;

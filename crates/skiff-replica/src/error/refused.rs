@@ -121,7 +121,8 @@ impl Refused {
     }
 
     /// Whether another leader may be able to store the command.
-    pub(crate) fn is_by_storage(&self) -> bool {
+    #[must_use]
+    pub fn is_by_storage(&self) -> bool {
         match self {
             Self::Full { .. } => true,
             Self::Other(refusal) => refusal.code == code::UNWRITABLE,
