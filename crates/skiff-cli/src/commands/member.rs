@@ -1,5 +1,6 @@
 //! `skiff member`: lists and changes the cluster's membership.
 
+mod catch_up;
 mod progress;
 
 use std::time::Duration;
@@ -11,6 +12,7 @@ use skiff::{
 };
 use skiff_kv::Kv;
 
+use self::catch_up::Newcomer;
 use crate::{
     connect::{self, Nodes},
     diagnosis::survey,
@@ -38,15 +40,15 @@ Example:
     List(MemberList),
     /// Add a new, empty node by its address
     #[command(after_help = "\
-Without --timeout, waits until the node has joined, or has made no progress for 30 s.
+Without --timeout, waits until the node has joined, or has stopped making progress.
 
 Example:
   skiff member add 127.0.0.1:7004")]
     Add(MemberAdd),
     /// Promote a learner to a voter, once it has caught up
     #[command(after_help = "\
-Succeeds if the member is a voter already. Without --timeout, waits until the learner has made no
-progress for 30 s. After a timeout (exit code 4), the leader still completes the promotion;
+Succeeds if the member is a voter already. Without --timeout, waits while the learner makes
+progress. After a timeout (exit code 4), the leader still completes the promotion;
 `skiff member demote NAME` cancels it.
 
 Fails if the learner is not connected. After exit code 1, nothing has changed.
@@ -74,7 +76,7 @@ Example:
     Remove(MemberRemove),
     /// Replace a member with a new, empty node in one step
     #[command(after_help = "\
-Without --timeout, waits until the node has joined, or has made no progress for 30 s.
+Without --timeout, waits until the node has joined, or has stopped making progress.
 
 A second replacement of a voter supersedes a pending one, and removes its node. Replacing a running
 member with itself changes nothing. If an unrelated node answers at the old member's address, omit
@@ -155,7 +157,8 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
         false => (MemberChange::AddVoter { address: address.to_string() }, "voter"),
     };
     let client = nodes.client()?;
-    catch_up(&client, &nodes, || client.change(change.clone())).await?;
+    let request = || client.change(change.clone());
+    catch_up::complete(&client, &nodes, Newcomer::At(address.to_string()), request).await?;
     output::line(format_args!("the node at {address} is now a {role}"));
     note_unstored_host_name(client, &address).await;
     Ok(())
@@ -163,7 +166,7 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
 
 async fn promote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
     let client = nodes.client()?;
-    catch_up(&client, &nodes, || client.promote(&name)).await?;
+    catch_up::complete(&client, &nodes, Newcomer::Named(&name), || client.promote(&name)).await?;
     print_role(&name, "voter", json)
 }
 
@@ -194,7 +197,8 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
     let before = client.clone().with_timeout(STATUS_TIMEOUT).status(address.as_str()).await;
-    catch_up(&client, &nodes, || client.change(change.clone())).await?;
+    let request = || client.change(change.clone());
+    catch_up::complete(&client, &nodes, Newcomer::At(address.to_string()), request).await?;
     // This may be a repetition. But an operator who gave the old address by mistake must not
     // believe that the old node can be retired.
     let is_unchanged = |status: Status| {
@@ -246,45 +250,21 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
     }
 }
 
-/// Completes a change that waits for a new member, which can take any time. Without `--timeout`, the
-/// idempotent request is repeated until [`progress::show`] finds that the member has stalled.
-async fn catch_up<F: Future<Output = Result<(), ChangeError>>>(
-    client: &Client<Kv>,
-    nodes: &Nodes,
-    request: impl Fn() -> F,
-) -> Result<(), Failure> {
-    let repeated = async {
-        let first = request().await;
-        if nodes.has_timeout || !matches!(first, Err(UNFINISHED)) {
-            return first;
-        }
-        loop {
-            match request().await {
-                Ok(()) => return Ok(()),
-                // The first request has begun the change, whatever became of this one.
-                Err(ChangeError::Timeout { .. }) => {}
-                Err(error) => {
-                    output::note(escaped(&error.to_string()));
-                    return Err(UNFINISHED);
-                }
-            }
-        }
-    };
-    complete(client, nodes, repeated).await
-}
-
 /// Waits for a change, and shows its progress. If the leader does not complete it in time, the
 /// error includes what the leader is waiting for.
-async fn complete(
+async fn complete<T>(
     client: &Client<Kv>,
     nodes: &Nodes,
-    change: impl Future<Output = Result<(), ChangeError>>,
-) -> Result<(), Failure> {
+    change: impl Future<Output = Result<T, ChangeError>>,
+) -> Result<T, Failure> {
     let result = tokio::select! {
         result = change => result,
-        () = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => Err(UNFINISHED),
+        never = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => match never {},
     };
-    let Err(error) = result else { return Ok(()) };
+    let error = match result {
+        Ok(value) => return Ok(value),
+        Err(error) => error,
+    };
     let failure = change_error(nodes, &error);
     if !matches!(error, UNFINISHED) {
         return Err(failure);

@@ -85,6 +85,25 @@ fn an_addition_without_a_timeout_waits_for_a_slow_transfer() {
 }
 
 #[test]
+fn a_waiting_addition_does_not_undo_its_cancellation() {
+    let mut cluster = Cluster::of(2);
+    cluster.serve(0, &["--bootstrap", "--log-keep=0,0B", "--snapshot-rate=64KiB"]);
+    for key in 0..40 {
+        cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
+    }
+    cluster.ok(&["snapshot", "take"]);
+    cluster.serve(1, &["--no-bootstrap"]);
+    let add = ["member", "add", cluster.address(1), "--nodes", cluster.address(0)];
+    let mut adding = crate::common::Server::spawn(crate::common::command(&add));
+    // The second line comes after the command has seen the member join.
+    adding.wait_for_line("waiting: `n1` has received");
+    adding.wait_for_line("waiting: `n1` has received");
+    cluster.ok(&["member", "demote", "n1"]);
+    adding.wait_for_line("another request has cancelled the change");
+    assert!(cluster.ok(&["member", "list"]).contains("learner"));
+}
+
+#[test]
 fn replacing_a_running_member_with_itself_says_that_nothing_changed() {
     let cluster = Cluster::bootstrapped();
     let text = cluster.ok(&["member", "replace", "n2", cluster.address(2)]);
