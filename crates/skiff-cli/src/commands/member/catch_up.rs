@@ -3,12 +3,12 @@
 //! An addition, a replacement or a promotion ends once the member has caught up, which takes any
 //! time. The leader completes the change without the client, so no fixed timeout suits it.
 //!
-//! The first request has the usual timeout, so that a cluster without a leader is reported soon. If
-//! that request has begun the change, the command follows the member in the cluster's status. It
-//! repeats the idempotent request only while the member is not seen joining, because a repetition
-//! would undo another operator's cancellation.
+//! The first request has the usual timeout, so that a cluster without a leader is reported soon.
+//! Meanwhile and afterwards, the command follows the member in the cluster's status. It repeats the
+//! idempotent request only while the member is not seen joining, because a repetition would undo
+//! another operator's cancellation.
 
-use std::time::Duration;
+use std::{cell::Cell, future::pending, time::Duration};
 
 use skiff::{ChangeError, Client, MemberRole, MemberStatus, PeerStatus, Status};
 use skiff_kv::Kv;
@@ -40,12 +40,24 @@ pub(super) async fn complete<F: Future<Output = Result<(), ChangeError>>>(
     newcomer: Newcomer<'_>,
     request: impl Fn() -> F,
 ) -> Result<(), Failure> {
-    let change = async {
+    if nodes.has_timeout {
+        return super::complete(client, nodes, request()).await;
+    }
+    let has_begun = Cell::new(false);
+    let first = async {
         match request().await {
-            Err(UNFINISHED) if !nodes.has_timeout => {}
+            Err(UNFINISHED) => has_begun.set(true),
             result => return result.map(|()| Ended::Completed),
         }
-        follow(client.clone().with_timeout(STATUS_TIMEOUT), nodes, newcomer, &request).await
+        pending().await
+    };
+    let repeat = async || has_begun.get() && request().await.is_ok();
+    let observer = client.clone().with_timeout(STATUS_TIMEOUT);
+    let change = async {
+        tokio::select! {
+            result = first => result,
+            result = follow(observer, nodes, newcomer, repeat) => result,
+        }
     };
     match super::complete(client, nodes, change).await? {
         Ended::Completed => Ok(()),
@@ -56,11 +68,12 @@ pub(super) async fn complete<F: Future<Output = Result<(), ChangeError>>>(
     }
 }
 
-async fn follow<F: Future<Output = Result<(), ChangeError>>>(
+/// `repeat` returns whether a repetition of the request has found the change complete.
+async fn follow(
     client: Client<Kv>,
     nodes: &Nodes,
     mut newcomer: Newcomer<'_>,
-    request: impl Fn() -> F,
+    repeat: impl AsyncFn() -> bool,
 ) -> Result<Ended, ChangeError> {
     // The membership has the address that the node advertises, which may differ from the given one.
     if let Newcomer::At(address) = &mut newcomer
@@ -86,7 +99,7 @@ async fn follow<F: Future<Output = Result<(), ChangeError>>>(
             last_seen = Some(member.clone());
         } else if last_seen.as_ref().is_some_and(|member| is_cancelled(member, status)) {
             return Ok(Ended::Cancelled);
-        } else if request().await.is_ok() {
+        } else if repeat().await {
             return Ok(Ended::Completed);
         }
     }

@@ -95,8 +95,6 @@ fn a_waiting_addition_does_not_undo_its_cancellation() {
     cluster.serve(1, &["--no-bootstrap"]);
     let add = ["member", "add", cluster.address(1), "--nodes", cluster.address(0)];
     let mut adding = crate::common::Server::spawn(crate::common::command(&add));
-    // The second line comes after the command has seen the member join.
-    adding.wait_for_line("waiting: `n1` has received");
     adding.wait_for_line("waiting: `n1` has received");
     cluster.ok(&["member", "demote", "n1"]);
     adding.wait_for_line("another request has cancelled the change");
