@@ -177,8 +177,4 @@ where
     fn read(&self, _: u64, _: &S) -> Bytes {
         Bytes::new()
     }
-
-    fn runs_lab(&self) -> bool {
-        false
-    }
 }

@@ -122,7 +122,7 @@ mod tests {
 
     use crate::{Cells, Check, SimPlan, Workload, plan::SECOND};
 
-    /// The same workload, but without its choice about the lab.
+    /// The same workload, but with the lab.
     struct WithLab<'w, W>(&'w W);
 
     impl<W: Workload> Workload for WithLab<'_, W> {
@@ -138,6 +138,10 @@ mod tests {
 
         fn read(&self, seed: u64, machine: &W::Machine) -> Bytes {
             self.0.read(seed, machine)
+        }
+
+        fn runs_lab(&self) -> bool {
+            true
         }
     }
 

@@ -298,4 +298,8 @@ impl Workload for Registers {
             None => "not a command".to_owned(),
         }
     }
+
+    fn runs_lab(&self) -> bool {
+        true
+    }
 }

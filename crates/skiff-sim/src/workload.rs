@@ -60,7 +60,7 @@ pub trait Workload {
     /// Returns `true` if a run ends with the checks in the lab, which test Skiff itself.
     #[doc(hidden)]
     fn runs_lab(&self) -> bool {
-        true
+        false
     }
 }
 

@@ -67,6 +67,10 @@ impl Workload for LongCommands {
     fn read(&self, seed: u64, machine: &Cells) -> Bytes {
         Registers.read(seed, machine)
     }
+
+    fn runs_lab(&self) -> bool {
+        true
+    }
 }
 
 impl ClusterScript {
