@@ -215,7 +215,7 @@ impl Server {
             client_urls,
             is_restricted,
             peer_scheme: self.config.peer_scheme,
-            client_cert_auth: self.config.client_cert_auth,
+            client_cert_auth: self.config.takes_common_names(),
             quota: self.config.quota,
             restore_bump: self.config.restore_bump,
             retention: self.config.retention,

@@ -127,8 +127,7 @@ impl Service {
         format: &Format,
         auth: &Auth,
     ) -> Option<&'a str> {
-        // Without the option, common names count except in a store imported from etcd. If that
-        // cluster relied on passwords, its CA may have issued any name, even `root`.
+        // The users of a store from etcd may be meant to need their passwords.
         let is_enabled = self.settings.client_cert_auth.unwrap_or_else(|| !auth.is_imported());
         // With the option, etcd treats a certificate without a name as an unknown user, but only
         // over gRPC. A read is then denied, which `etcdctl endpoint health` takes as healthy.

@@ -9,6 +9,7 @@ use crate::{
 };
 
 const FILES: &str = "--cert-file certs/a/tls.crt --key-file certs/a/tls.key --trusted-ca-file ca";
+const OWN_CA: &str = "--tls certs/a";
 /// The code of `user name is empty`.
 const NO_USER: i64 = 3;
 
@@ -19,6 +20,14 @@ impl Site {
         let ca = Authority::new(None, "etcd-ca", -60..3600);
         ca.issue(&site.path("holder"), None, -60..3600);
         fs::write(site.path("ca"), ca.pem).unwrap();
+        site
+    }
+
+    /// Has the certificate `holder` from the cluster's own CA instead.
+    fn with_own_ca() -> Self {
+        let site = Self::with_certificates();
+        site.ok("cert add certs --role admin holder");
+        fs::rename(site.path("certs/holder"), site.path("holder")).unwrap();
         site
     }
 
@@ -94,14 +103,35 @@ fn an_imported_store_takes_common_names_only_with_client_cert_auth() {
 }
 
 #[test]
-fn any_other_store_takes_common_names_unless_that_is_turned_off() {
+fn an_outside_ca_names_users_only_with_client_cert_auth() {
     let site = Site::with_foreign_ca();
     site.back_up_users();
     site.restore("own", "d");
-    for (flag, is_user) in [("", true), (" --client-cert-auth=false", false)] {
+    for (flag, is_user) in [("", false), (" --client-cert-auth", true)] {
         let (_server, url) = site.serve_etcd(&format!("--data-dir d {FILES}{flag}"));
         assert_eq!(site.holder_is_a_user(&url), is_user, "{flag}");
         assert_eq!(site.code(&url, None, "kv/range", KEY), None, "a certificate is still needed");
+    }
+}
+
+#[test]
+fn the_clusters_own_ca_names_users_by_default_except_in_an_imported_store() {
+    let site = Site::with_own_ca();
+    site.back_up_users();
+    site.restore("own", "d");
+    for (flag, is_user) in [("", true), (" --client-cert-auth=false", false)] {
+        let (_server, url) = site.serve_etcd(&format!("--data-dir d {OWN_CA}{flag}"));
+        assert_eq!(site.holder_is_a_user(&url), is_user, "{flag}");
+    }
+
+    // A backup passes the rule for an imported store on.
+    site.ok("snapshot export own db");
+    site.restore("db", "imported");
+    site.ok("backup later --data-dir imported");
+    site.restore("later", "restored");
+    for dir in ["imported", "restored"] {
+        let (_server, url) = site.serve_etcd(&format!("--data-dir {dir} {OWN_CA}"));
+        assert!(!site.holder_is_a_user(&url), "{dir}");
     }
 }
 
