@@ -599,7 +599,8 @@ impl<M: Snapshots> Node<M> {
     /// handled as on any follower. The target has `max_election_timeout` to catch up, and as long
     /// again to be elected. Otherwise this node remains the leader.
     ///
-    /// The transfer first waits for [graceful leader tasks](Self::while_leader_graceful).
+    /// The transfer first waits for [graceful leader tasks](Self::while_leader_graceful), for at
+    /// most half of the [command timeout](crate::Options::command_timeout): 1.5 s by default.
     ///
     /// Only the leader can start a transfer. Does nothing if the named member already leads.
     ///
@@ -621,6 +622,9 @@ impl<M: Snapshots> Node<M> {
     /// the [position](CommandError::position) from its error. Any member can answer at any later
     /// time, from its local state. While a majority is up, an [undecided](CommitStatus::Undecided)
     /// entry is decided as soon as a leader commits any entry.
+    ///
+    /// A node may have [forgotten](CommitStatus::Forgotten) an old position, or belong to
+    /// [another instance](CommitStatus::OtherInstance).
     ///
     /// A leader that crashes before it replies reports no position. Only a retry in a
     /// [session](Self::session) can resolve such a command.

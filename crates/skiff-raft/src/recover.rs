@@ -350,6 +350,9 @@ pub struct Plan {
 impl Plan {
     /// Performs the recovery. It needs free space for a copy of the snapshot and of the log.
     ///
+    /// The directory then belongs to the only member of a new instance, with its snapshot and its
+    /// readable log. **Writes that only other nodes had are lost.**
+    ///
     /// It first [asks the other members](Self::check_members) for a leader. The caller must ensure
     /// that those which it cannot reach have no quorum, and will not regain one. The term jumps to
     /// the clock, so that [fencing tokens](crate::Leadership::token) do not repeat.

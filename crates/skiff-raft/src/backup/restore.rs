@@ -151,8 +151,8 @@ impl RestoreError {
 ///
 /// # Errors
 ///
-/// If a name or the address is invalid, the directory is not empty, the backup is corrupt, or `M`
-/// cannot read its state.
+/// If a name or the address is invalid, the directory is not empty, the backup is corrupt or a
+/// [stub](crate::Builder::snapshots_on_demand), or `M` cannot read its state.
 pub fn restore<M: Snapshots>(
     backup: &Path,
     data_dir: &Path,

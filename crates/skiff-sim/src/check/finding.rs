@@ -134,7 +134,8 @@ pub enum Cause {
          with a BTreeMap"
     )]
     Order,
-    /// The content differs, which suggests an input other than the commands.
+    /// The content differs, which suggests an input other than the commands: a clock, a random
+    /// number, an address, a thread, a file or the environment.
     #[error(
         "check whether it reads a clock, a random number, a memory address or a file, and use the \
          time and random number in `At` instead"
