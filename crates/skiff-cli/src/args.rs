@@ -258,7 +258,7 @@ fit in memory.
 
 Exit codes:
   0  success
-  1  failure
+  1  failure, including a backup of another kind of store than the file of --config is for
   2  the directory is not empty, or a name or address is invalid
   5  the backup is corrupt, truncated or compressed
 

@@ -1,4 +1,8 @@
 //! Reads etcd's flags, in the syntax of Go's `flag` package, and its `ETCD_*` variables.
+//!
+//! A flag has one dash or two, and a boolean takes a value only after `=`. The variable for
+//! `--data-dir` is `ETCD_DATA_DIR`. Setting both is an error, but an empty variable counts as
+//! unset.
 
 use std::{collections::BTreeMap, ffi::OsString};
 
