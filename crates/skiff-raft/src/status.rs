@@ -78,7 +78,8 @@ pub struct Status {
     /// The number of voters.
     pub voters: usize,
     /// How many more of the connected voters can fail without losing quorum. A
-    /// [lagging](PeerStatus::lagging) voter does not count. Known only to the leader.
+    /// [lagging](PeerStatus::lagging) voter does not count, nor does one that cannot write. During a
+    /// membership change, it is the lower value of both configurations. Known only to the leader.
     pub tolerates: Option<usize>,
     /// All members that this node knows of, including itself.
     #[serde(default)]

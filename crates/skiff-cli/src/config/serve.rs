@@ -339,6 +339,9 @@ pub(crate) struct Serve {
     ///
     /// Give the most that one node's clock runs faster than another's, as in 0.1 or 10%. Set it on
     /// every node. Failover after a crash becomes slower.
+    ///
+    /// A lease lasts the minimum election timeout divided by one plus the drift: 909 ms with the
+    /// default timeout and 10%.
     #[arg(long, value_parser = fraction, allow_negative_numbers = true, value_name = "DRIFT")]
     #[arg(help_heading = LEADERSHIP)]
     pub(crate) lease_reads: Option<f64>,
