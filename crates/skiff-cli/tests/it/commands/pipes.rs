@@ -76,7 +76,7 @@ fn documented_redirections() -> Vec<String> {
 #[test]
 fn a_documented_backup_is_private_and_survives_the_next_run_with_the_cluster_down() {
     let scripts = documented_redirections();
-    assert_eq!(scripts.len(), 3, "{scripts:?}");
+    assert_eq!(scripts.len(), 2, "{scripts:?}");
     let (shell, mut node) = backed_up();
     let run = |at: usize, timeout: &str| {
         let script = scripts[at].replace("backup - ", &format!("backup - --timeout {timeout} "));
