@@ -42,6 +42,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("Node::command_once_within", "internal; `command_once` and `command_with_key` call it"),
     ("Node::leader_calls", LEASES),
     ("Node::relay_batches", "`relay` calls it"),
+    ("Node::report_server", "internal; only the program calls it, and its tests cover that"),
     ("Node::resign", "internal; `while_leader` calls it when its task panics"),
     ("Node::run", "signals belong to a process; the tests of the example service cover it"),
     ("Node::serve_only_members", "internal; the etcd service calls it, and so do directed tests"),
