@@ -88,7 +88,7 @@ fn missing_replica(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Missing
         return None;
     }
     let address = &member.entry.address;
-    if let Some(other) = cluster.survey.statuses().find(|status| status.address == *address) {
+    if let Some(other) = at_address(cluster, member) {
         return (other.standing() == NodeStanding::Fresh).then_some(MissingReplica::Empty);
     }
     let refusal = cluster.failed_query(member).and_then(|node| node.refusal);
@@ -96,6 +96,11 @@ fn missing_replica(cluster: &Cluster<'_>, member: &Member<'_>) -> Option<Missing
     let mut errors = cluster.statuses().flat_map(|status| &status.connection_errors);
     let is_reported = errors.any(|error| error.no_group && error.address == *address);
     (refusal == Some(Refusal::Group) || is_reported).then_some(MissingReplica::NotStarted)
+}
+
+/// The node that advertises the member's address.
+fn at_address<'a>(cluster: &'a Cluster<'_>, member: &Member<'_>) -> Option<&'a Status> {
+    cluster.survey.statuses().find(|status| status.address == member.entry.address)
 }
 
 fn absence(
@@ -106,11 +111,21 @@ fn absence(
 ) -> Finding {
     let name = member.name;
     let no_bootstrap = cluster.survey.no_bootstrap();
+    let in_place = cluster.member_command("replace", name, &quoted(&member.entry.address));
     let Some(missing) = missing_replica(cluster, member) else {
-        let advice = format!(
-            "If `{name}` is gone for good, start an empty node with {no_bootstrap} and run"
-        );
-        let step = cluster.survey.step(advice, &cluster.replace_command(name));
+        let is_empty = |status: &Status| status.standing() == NodeStanding::Fresh;
+        let step = if at_address(cluster, member).is_some_and(is_empty) {
+            let advice = format!(
+                "The node at that address has no data. If the volume of `{name}` is not mounted, \
+                 mount it and restart the node. If its data is gone, run"
+            );
+            cluster.survey.step(advice, &in_place)
+        } else {
+            let advice = format!(
+                "If `{name}` is gone for good, start an empty node with {no_bootstrap} and run"
+            );
+            cluster.survey.step(advice, &cluster.replace_command(name))
+        };
         return Finding::warning(kind, problem, step);
     };
     let advice = match missing {
@@ -119,8 +134,7 @@ fn absence(
         ),
         MissingReplica::Empty => format!("The empty replica on `{name}` has started, so run"),
     };
-    let command = cluster.member_command("replace", name, &quoted(&member.entry.address));
-    let step = cluster.survey.step(advice, &command);
+    let step = cluster.survey.step(advice, &in_place);
     Finding::with_remedy(kind, problem, REPLICA_MISSING.entry.remedy, step)
 }
 
@@ -180,8 +194,8 @@ fn describe(cluster: &Cluster<'_>, member: &Member<'_>) -> String {
             "the replica on `{name}` is missing: the host at {address} is up, but {state}"
         );
     }
-    let at_address = cluster.survey.nodes.iter().find(|node| node.address == *address);
-    match member.status.or_else(|| at_address?.status.as_ref()) {
+    let queried = cluster.survey.nodes.iter().find(|node| node.address == *address);
+    match member.status.or_else(|| queried?.status.as_ref()) {
         Some(status) if status.node == member.entry.node => {
             format!("`{name}` at {address} does not take part ({})", condition(status))
         }

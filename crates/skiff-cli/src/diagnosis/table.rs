@@ -295,8 +295,10 @@ pub(super) const NOT_FORMED: Kind = Kind {
         code: "not-formed",
         impact: None,
         meaning: "No node that responded is a member.",
-        remedy: "for a new cluster, start the peers that the nodes wait for, and check their \
-                 addresses and DNS records. Otherwise give the doctor a member's address",
+        remedy: "if all nodes have lost their data, create no new cluster: mount their volumes, or \
+                 use `skiff restore`. For a new cluster, start the peers that the nodes wait for, \
+                 and check their addresses and DNS records. Otherwise give the doctor a member's \
+                 address",
         alert: None,
         heading: "A node waits or is not ready",
     })

@@ -125,6 +125,25 @@ fn nodes_waiting_for_a_peer_are_reported_as_not_bootstrapped() {
     cluster.start(0);
     let finding = only(&["--nodes", &cluster.addresses[0]], "not-formed");
     assert!(finding.problem.contains(&cluster.addresses[2]), "{finding:?}");
+    // Nodes that have all lost their disks look the same.
+    assert!(finding.remedy.contains("`skiff restore`"), "{finding:?}");
+}
+
+#[test]
+fn an_empty_node_at_a_members_address_gets_the_complete_command() {
+    let mut cluster = Cluster::bootstrapped_with(|_| vec!["--admission", "invitation"]);
+    let address = cluster.addresses[0].clone();
+    let flags = ["--nodes", &address];
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.dir(2)).unwrap();
+    cluster.serve(2, &["--no-bootstrap"]);
+    let repair = format!("skiff member replace n2 {}", cluster.addresses[2]);
+    let is_repair = |one: &findings::Finding| one.command.starts_with(&repair);
+    let found = findings::until(&flags, |found| found.iter().any(is_repair));
+    let finding = found.into_iter().find(is_repair).unwrap();
+    assert!(finding.remedy.contains("mount"), "{finding:?}");
+    run(&finding.command.split(' ').skip(1).collect::<Vec<_>>());
+    healthy(&flags);
 }
 
 #[test]
