@@ -205,13 +205,17 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
         let namesakes = status.members.iter().filter(|member| member.name == name);
         namesakes.map(|member| &member.node).eq([&status.node])
     };
+    let keeps_name = before.as_ref().is_ok_and(|status| status.id == name);
     if before.is_ok_and(is_unchanged) {
         let name = escaped(&name);
         output::line(format_args!("the node at {address} is already `{name}`; nothing changed"));
         return Ok(());
     }
     output::line(format_args!("the node at {address} replaced `{}`", escaped(&name)));
-    note_valid_certificate(&nodes, &name);
+    // The advice would revoke the new node's certificate too.
+    if !(keeps_name && nodes.tls.is_some()) {
+        note_valid_certificate(&nodes, &name);
+    }
     note_unstored_host_name(client, &address).await;
     Ok(())
 }
