@@ -285,8 +285,8 @@ fn describe(args: &Backup, name: &str, done: &BackedUp, deleted: &[PathBuf]) -> 
         "all acknowledged writes"
     };
     let size = size::format(done.size);
-    let result =
-        format!("{name}: {content}, up to {}/t{}, {size}; verified", done.index, done.term);
+    let position = format!("{}/t{}", done.index, done.term);
+    let result = format!("{name}: {content}, up to {position}, {size} of state; verified");
     deleted.iter().fold(result, |text, path| text + "\ndeleted " + path)
 }
 

@@ -128,7 +128,7 @@ fn show(path: &Path, cluster: Option<&str>, json: bool) -> Result<(), Failure> {
     if meta.is_stub() {
         output::line("  content    none: a stub for the state in the state machine's own files");
     }
-    output::line(format_args!("  size       {} ({} bytes)", size::format(info.size), info.size));
+    output::line(format_args!("  state      {} ({} bytes)", size::format(info.size), info.size));
     let checksum = match &corruption {
         None => "ok".to_owned(),
         Some(corruption) => format!("CORRUPT: {corruption}"),
