@@ -75,7 +75,8 @@ pub(crate) fn stop(error: &NodeError) -> String {
         NodeError::Fatal(ReplicaError::Start(error)) => replica_start(error),
         NodeError::Fatal(ReplicaError::Machine { index, reason, .. }) => format!(
             "the state machine failed at index {index}: {reason}; fix the cause and restart the \
-             node to reapply the entry. If this entry stops every node, drop it with \
+             node to reapply the entry. If a newer version of the program wrote it, start that \
+             version. If this entry stops every node, drop it with \
              Node.recover(dataDir, {{ skip: [{index}] }})"
         ),
         _ => error.to_string(),

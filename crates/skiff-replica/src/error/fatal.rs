@@ -200,7 +200,7 @@ pub enum ReplicaError {
     },
     /// The state machine failed to apply an entry.
     #[error(
-        "the state machine failed at index {index}: {reason}; fix the cause and restart the node to reapply the entry. If this entry stops every node, see `--skip` in `skiff recover --help`"
+        "the state machine failed at index {index}: {reason}; fix the cause and restart the node to reapply the entry. If a newer version of the program wrote it, start that version. If this entry stops every node, see `--skip` in `skiff recover --help`"
     )]
     Machine {
         /// The entry's index.
