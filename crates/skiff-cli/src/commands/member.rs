@@ -1,29 +1,23 @@
 //! `skiff member`: lists and changes the cluster's membership.
 
 mod catch_up;
+mod completion;
 mod progress;
-
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skiff::{
-    Address, ChangeError, ChangeRejection, Client, MemberChange, Outcome, ReadError, Role, Status,
-};
+use skiff::{Address, Client, MemberChange, ReadError, Role, Status};
 use skiff_kv::Kv;
 
-use self::catch_up::Newcomer;
+use self::{
+    catch_up::Newcomer,
+    completion::{STATUS_TIMEOUT, complete},
+};
 use crate::{
     connect::{self, Nodes},
-    diagnosis::survey,
-    error::{Exit, Failure},
+    error::Failure,
     output::{self, escaped, quoted},
 };
-
-/// How long to wait for a status that is only needed for a note.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The leader has begun the change, and may still complete it.
-const UNFINISHED: ChangeError = ChangeError::Timeout { begun: true };
 
 #[derive(Args, Debug)]
 pub(crate) struct Member {
@@ -254,60 +248,6 @@ async fn note_unstored_host_name(client: Client<Kv>, given: &Address) {
     }
 }
 
-/// Waits for a change, and shows its progress. If the leader does not complete it in time, the
-/// error includes what the leader is waiting for.
-async fn complete<T>(
-    client: &Client<Kv>,
-    nodes: &Nodes,
-    change: impl Future<Output = Result<T, ChangeError>>,
-) -> Result<T, Failure> {
-    let result = tokio::select! {
-        result = change => result,
-        never = progress::show(client.clone().with_timeout(STATUS_TIMEOUT), nodes) => match never {},
-    };
-    let error = match result {
-        Ok(value) => return Ok(value),
-        Err(error) => error,
-    };
-    let failure = change_error(nodes, &error);
-    if !matches!(error, UNFINISHED) {
-        return Err(failure);
-    }
-    // Only the leader knows the reasons, and it need not be among the given addresses.
-    let survey = survey(&client.clone().with_timeout(STATUS_TIMEOUT), &nodes.nodes).await;
-    let mut message = failure.to_string();
-    for reason in survey.leader().iter().flat_map(|leader| &leader.waiting_for) {
-        message += &format!("\n  {}", escaped(reason));
-    }
-    Err(Failure::new(failure.exit, message))
-}
-
-fn change_error(nodes: &Nodes, error: &ChangeError) -> Failure {
-    let flags = nodes.flags();
-    match error {
-        // The leader may have started the change, and may still complete it.
-        _ if error.outcome() != Outcome::NotApplied => Failure::new(
-            Exit::Unknown,
-            format!(
-                "{}. Repeat the command to follow its progress, or \
-                 check `skiff member list {flags}`",
-                escaped(&error.to_string())
-            ),
-        ),
-        ChangeError::NotLeader { .. } | ChangeError::Timeout { .. } => Failure::failed(format!(
-            "no leader was found within {:?}; nothing was changed. Check `skiff status {flags}`",
-            nodes.timeout
-        )),
-        ChangeError::Refused { why: ChangeRejection::AlreadyVoter, message } => {
-            Failure::failed(format!(
-                "{}; to make it a learner, use `skiff member demote NAME {flags}`",
-                escaped(message)
-            ))
-        }
-        _ => Failure::failed(escaped(&error.to_string())),
-    }
-}
-
 /// Prints the membership known to the leader or, without one, to the most up-to-date node.
 async fn list(nodes: &Nodes, json: bool) -> Result<(), Failure> {
     let status = freshest(&nodes.client()?, nodes).await?;
@@ -344,7 +284,10 @@ async fn freshest(client: &Client<Kv>, nodes: &Nodes) -> Result<Status, Failure>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use skiff::ChangeError;
+
+    use super::{completion::change_error, *};
+    use crate::error::Exit;
 
     #[test]
     fn a_change_that_may_still_complete_exits_as_unknown() {

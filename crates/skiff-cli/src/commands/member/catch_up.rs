@@ -14,7 +14,7 @@ use skiff::{ChangeError, Client, MemberRole, MemberStatus, PeerStatus, Status};
 use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
-use super::{STATUS_TIMEOUT, UNFINISHED};
+use super::completion::{self, STATUS_TIMEOUT, UNFINISHED};
 use crate::{connect::Nodes, diagnosis::survey, error::Failure};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,7 +41,7 @@ pub(super) async fn complete<F: Future<Output = Result<(), ChangeError>>>(
     request: impl Fn() -> F,
 ) -> Result<(), Failure> {
     if nodes.has_timeout {
-        return super::complete(client, nodes, request()).await;
+        return completion::complete(client, nodes, request()).await;
     }
     let has_begun = Cell::new(false);
     let first = async {
@@ -59,7 +59,7 @@ pub(super) async fn complete<F: Future<Output = Result<(), ChangeError>>>(
             result = follow(observer, nodes, newcomer, repeat) => result,
         }
     };
-    match super::complete(client, nodes, change).await? {
+    match completion::complete(client, nodes, change).await? {
         Ended::Completed => Ok(()),
         Ended::Cancelled => Err(Failure::failed(format!(
             "another request has cancelled the change; see `skiff member list {}`",
