@@ -19,7 +19,7 @@ x-node: &node
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
-  mem_limit: 1200m
+  mem_limit: 1g
   healthcheck:
     test: [CMD, /usr/bin/skiff, status, --nodes, "127.0.0.1:7001"]
     interval: 5s

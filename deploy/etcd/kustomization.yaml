@@ -23,7 +23,7 @@ patches:
                   - { name: SKIFF_ETCD_QUOTA, value: 320MiB }
                   # Without compaction, the history fills the quota.
                   - { name: SKIFF_ETCD_KEEP_HISTORY, value: 1h }
-                # 2.5 times the quota, and the buffers for requests, responses and watches.
+                # Twice the quota, and the buffers for requests, responses and watches.
                 resources:
                   requests: { memory: 2Gi }
                   limits: { memory: 2Gi }

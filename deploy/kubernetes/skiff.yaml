@@ -92,12 +92,12 @@ spec:
             - { name: SKIFF_DATA_DIR, value: /var/lib/skiff/data }
             - { name: SKIFF_METRICS, value: "[::]:9464" }
             - { name: SKIFF_METRICS_INSECURE, value: "true" }
-            # The memory limit is 2.5 times this plus 384 MiB, and the volume five times plus 1 GiB.
+            # The memory limit is twice this plus 384 MiB, and the volume five times plus 1 GiB.
             - { name: SKIFF_QUOTA, value: 320MiB }
           # There is no CPU limit, because throttling causes elections.
           resources:
-            requests: { cpu: 250m, memory: 1200Mi }
-            limits: { memory: 1200Mi }
+            requests: { cpu: 250m, memory: 1Gi }
+            limits: { memory: 1Gi }
           ports:
             - { name: skiff, containerPort: 7001 }
             - { name: metrics, containerPort: 9464 }

@@ -29,8 +29,7 @@ const cargo = (args) => execFileSync('cargo', args, { cwd: __dirname, encoding: 
  * @returns {string}
  */
 const notice = ({ name, version, license, authors, repository, manifest_path: manifest }) => {
-  // This crate has its licence beside the C sources that it bundles.
-  const directory = path.join(path.dirname(manifest), name === 'libmimalloc-sys' ? 'mimalloc' : '');
+  const directory = path.dirname(manifest);
   const texts = fs
     .readdirSync(directory, { withFileTypes: true })
     .filter((file) => file.isFile() && /^(licen[cs]e|copying|copyright|notice)/i.test(file.name))

@@ -103,23 +103,28 @@ pub(crate) fn open_files() -> Option<(u64, u64)> {
     Some((count, getrlimit(Resource::Nofile).current?))
 }
 
-/// The lowest limit on this process's memory.
+/// The limit on this process's memory of which the largest part is used.
 pub(crate) fn memory_limit() -> Option<MemoryLimit> {
-    // This leaves out mapped files, which the kernel can evict. It also leaves out reserved address
-    // space, although `ulimit` counts it: the allocator reserves 1 GiB at a time for later use.
-    let used = Status::from_file("/proc/self/status").ok()?.rssanon? * KIB;
+    let status = Status::from_file("/proc/self/status").ok()?;
     let of_host = Meminfo::from_file("/proc/meminfo").ok().map(|memory| memory.mem_total);
     let groups = ProcessCGroups::from_file("/proc/self/cgroup").ok();
     let of_cgroup = groups.and_then(|groups| cgroup_limit(&groups, Path::new("/sys/fs/cgroup")));
+    // Each limit is paired with the field of `status` that counts towards it. `rssanon` leaves out
+    // mapped files, which the kernel can evict.
     let limits = [
-        ("the host's memory", of_host),
-        ("the memory limit of the container or service", of_cgroup),
-        ("the limit on data (`ulimit -d`)", getrlimit(Resource::Data).current),
-        ("the limit on address space (`ulimit -v`)", getrlimit(Resource::As).current),
+        ("the host's memory", status.rssanon, of_host),
+        ("the memory limit of the container or service", status.rssanon, of_cgroup),
+        ("the limit on data (`ulimit -d`)", status.vmdata, getrlimit(Resource::Data).current),
+        (
+            "the limit on address space (`ulimit -v`)",
+            status.vmsize,
+            getrlimit(Resource::As).current,
+        ),
     ];
-    let limits = limits.into_iter();
-    let limits = limits.filter_map(|(name, limit)| Some(MemoryLimit { name, used, limit: limit? }));
-    limits.min_by_key(|one| one.limit)
+    let limits = limits.into_iter().filter_map(|(name, used, limit)| {
+        Some(MemoryLimit { name, used: used? * KIB, limit: limit?.max(1) })
+    });
+    limits.max_by_key(|one| u128::from(one.used) * 1_000_000 / u128::from(one.limit))
 }
 
 /// The lowest memory limit of a process's control groups and their ancestors, in version 1 or 2.

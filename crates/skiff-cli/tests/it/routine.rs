@@ -173,22 +173,15 @@ fn memory_is_shown_and_its_limit_is_a_finding() {
     let site = Site::new();
     let (server, metrics) = serve(&site, "--dev");
     eventually("health", || site.run("doctor").status.success());
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let data = status.lines().find_map(|line| line.strip_prefix("VmData:")).unwrap();
+    let limit = data.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024 * 19 / 10;
     let pid = Pid::from_raw(server.pid().cast_signed());
-    let set_limit = |limit| {
-        prlimit(pid, Resource::Data, Rlimit { current: Some(limit), maximum: None }).unwrap();
-        let line = format!("\nprocess_max_memory_bytes {limit}\n");
-        eventually("the limit", || ask(&metrics, "GET", "/metrics").1.contains(&line));
-    };
-    // The allocator's reserve is over half of these. The second shows that the first was reported.
-    set_limit(1500 << 20);
-    set_limit(1400 << 20);
-    assert!(!ask(&metrics, "GET", "/readyz").1.contains("memory-low"));
-    site.ok("doctor");
-    // Linux does not enforce a soft limit of 0, so the server can still start threads.
-    set_limit(0);
+    prlimit(pid, Resource::Data, Rlimit { current: Some(limit), maximum: None }).unwrap();
     eventually("the warning", || ask(&metrics, "GET", "/readyz").1.contains("memory-low"));
     site.fails("doctor", 1, "[memory-low]");
     let text = ask(&metrics, "GET", "/metrics").1;
+    assert!(text.contains(&format!("process_max_memory_bytes {limit}")), "{text}");
     assert!(text.contains("\nprocess_resident_memory_bytes ") && text.contains("version="));
 }
 

@@ -10,7 +10,7 @@ use crate::common::{Cluster, SKIFF, TIMEOUT, eventually, print_line, skip};
 
 const MIB: u64 = 1 << 20;
 const QUOTA: u64 = 192 * MIB;
-const LIMIT: u64 = 5 * QUOTA / 2 + 384 * MIB;
+const LIMIT: u64 = 2 * QUOTA + 384 * MIB;
 
 /// A control group below that of the test, without swap.
 struct Group(PathBuf);
