@@ -9,10 +9,7 @@ use serde_json::json;
 use skiff::{Address, Client, MemberChange, ReadError, Role, Status};
 use skiff_kv::Kv;
 
-use self::{
-    catch_up::Newcomer,
-    completion::{STATUS_TIMEOUT, complete},
-};
+use self::completion::{STATUS_TIMEOUT, complete};
 use crate::{
     connect::{self, Nodes},
     error::Failure,
@@ -151,8 +148,8 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
         false => (MemberChange::AddVoter { address: address.to_string() }, "voter"),
     };
     let client = nodes.client()?;
-    let request = || client.change(change.clone());
-    catch_up::complete(&client, &nodes, Newcomer::At(address.to_string()), request).await?;
+    let request = async |client: &Client<Kv>| client.change(change.clone()).await;
+    catch_up::complete(&client, &nodes, request).await?;
     output::line(format_args!("the node at {address} is now a {role}"));
     note_unstored_host_name(client, &address).await;
     Ok(())
@@ -160,7 +157,7 @@ async fn add(MemberAdd { address, learner, nodes }: MemberAdd) -> Result<(), Fai
 
 async fn promote(RoleChange { name, nodes, json }: RoleChange) -> Result<(), Failure> {
     let client = nodes.client()?;
-    catch_up::complete(&client, &nodes, Newcomer::Named(&name), || client.promote(&name)).await?;
+    catch_up::complete(&client, &nodes, async |client| client.promote(&name).await).await?;
     print_role(&name, "voter", json)
 }
 
@@ -191,8 +188,8 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
     let change = MemberChange::Replace { name: name.clone(), address: address.to_string() };
     let client = nodes.client()?;
     let before = client.clone().with_timeout(STATUS_TIMEOUT).status(address.as_str()).await;
-    let request = || client.change(change.clone());
-    catch_up::complete(&client, &nodes, Newcomer::At(address.to_string()), request).await?;
+    let request = async |client: &Client<Kv>| client.change(change.clone()).await;
+    catch_up::complete(&client, &nodes, request).await?;
     // This may be a repetition. But an operator who gave the old address by mistake must not
     // believe that the old node can be retired.
     let is_unchanged = |status: Status| {
@@ -206,8 +203,12 @@ async fn replace(MemberReplace { name, address, nodes }: MemberReplace) -> Resul
         return Ok(());
     }
     output::line(format_args!("the node at {address} replaced `{}`", escaped(&name)));
-    // The advice would revoke the new node's certificate too.
-    if !(keeps_name && nodes.tls.is_some()) {
+    if keeps_name && nodes.tls.is_some() {
+        // A revocation of the name would lock out the new node too.
+        output::note(
+            "note: the old node's certificate is still valid, so destroy any copy of its key",
+        );
+    } else {
         note_valid_certificate(&nodes, &name);
     }
     note_unstored_host_name(client, &address).await;

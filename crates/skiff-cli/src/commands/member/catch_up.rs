@@ -3,131 +3,90 @@
 //! An addition, a replacement or a promotion ends once the member has caught up, which takes any
 //! time. The leader completes the change without the client, so no fixed timeout suits it.
 //!
-//! The first request has the usual timeout, so that a cluster without a leader is reported soon.
-//! Meanwhile and afterwards, the command follows the member in the cluster's status. It repeats the
-//! idempotent request only while the member is not seen joining, because a repetition would undo
-//! another operator's cancellation.
+//! The first request has the usual timeout, so that a cluster without a leader is reported soon. If
+//! that request has begun the change, a second one waits without a timeout, and the command gives up
+//! once the leader's status shows no progress. Repeating short requests instead would undo another
+//! operator's cancellation.
 
-use std::{cell::Cell, future::pending, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use skiff::{ChangeError, Client, MemberRole, MemberStatus, PeerStatus, Status};
+use skiff::{ChangeError, Client, MemberRole, PeerStatus, Status};
 use skiff_kv::Kv;
 use tokio::time::{Instant, sleep};
 
 use super::completion::{self, STATUS_TIMEOUT, UNFINISHED};
-use crate::{connect::Nodes, diagnosis::survey, error::Failure};
+use crate::{
+    connect::Nodes,
+    diagnosis::survey,
+    error::Failure,
+    output::{self, escaped},
+};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The wait ends after this long without progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same for a member that needs a snapshot, whose writing and installation show no progress.
-const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The wait ends after this long without progress. It allows for the steps that show none: writing
+/// a snapshot, installing it, and applying the log.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The member that a change waits for.
-pub(super) enum Newcomer<'a> {
-    At(String),
-    Named(&'a str),
-}
-
-enum Ended {
-    Completed,
-    Cancelled,
-}
-
-pub(super) async fn complete<F: Future<Output = Result<(), ChangeError>>>(
+/// `request` sends the idempotent change with the client that it is given.
+pub(super) async fn complete(
     client: &Client<Kv>,
     nodes: &Nodes,
-    newcomer: Newcomer<'_>,
-    request: impl Fn() -> F,
+    request: impl AsyncFn(&Client<Kv>) -> Result<(), ChangeError>,
 ) -> Result<(), Failure> {
-    if nodes.has_timeout {
-        return completion::complete(client, nodes, request()).await;
-    }
-    let has_begun = Cell::new(false);
-    let first = async {
-        match request().await {
-            Err(UNFINISHED) => has_begun.set(true),
-            result => return result.map(|()| Ended::Completed),
-        }
-        pending().await
-    };
-    let repeat = async || has_begun.get() && request().await.is_ok();
-    let observer = client.clone().with_timeout(STATUS_TIMEOUT);
     let change = async {
+        let first = request(client).await;
+        if nodes.has_timeout || !matches!(first, Err(UNFINISHED)) {
+            return first;
+        }
         tokio::select! {
-            result = first => result,
-            result = follow(observer, nodes, newcomer, repeat) => result,
+            result = continue_waiting(client, &request) => result,
+            () = await_stall(client, nodes) => Err(UNFINISHED),
         }
     };
-    match completion::complete(client, nodes, change).await? {
-        Ended::Completed => Ok(()),
-        Ended::Cancelled => Err(Failure::failed(format!(
-            "another request has cancelled the change; see `skiff member list {}`",
-            nodes.flags()
-        ))),
+    completion::complete(client, nodes, change).await
+}
+
+async fn continue_waiting(
+    client: &Client<Kv>,
+    request: impl AsyncFn(&Client<Kv>) -> Result<(), ChangeError>,
+) -> Result<(), ChangeError> {
+    let patient = client.clone().with_timeout(Duration::MAX);
+    loop {
+        match request(&patient).await {
+            Ok(()) => return Ok(()),
+            // A leader ends every request after an hour.
+            Err(ChangeError::Timeout { .. }) => sleep(POLL_INTERVAL).await,
+            // The first request has begun the change, whatever became of this one.
+            Err(error) => {
+                output::note(escaped(&error.to_string()));
+                return Err(UNFINISHED);
+            }
+        }
     }
 }
 
-/// `repeat` returns whether a repetition of the request has found the change complete.
-async fn follow(
-    client: Client<Kv>,
-    nodes: &Nodes,
-    mut newcomer: Newcomer<'_>,
-    repeat: impl AsyncFn() -> bool,
-) -> Result<Ended, ChangeError> {
-    // The membership has the address that the node advertises, which may differ from the given one.
-    if let Newcomer::At(address) = &mut newcomer
-        && let Ok(status) = client.status(address).await
-    {
-        *address = status.address;
-    }
-    let mut last_seen: Option<MemberStatus> = None;
-    let mut progress = Progress::default();
+async fn await_stall(client: &Client<Kv>, nodes: &Nodes) {
+    let client = client.clone().with_timeout(STATUS_TIMEOUT);
+    let mut new_members = BTreeMap::<String, Progress>::new();
     let mut progressed_at = Instant::now();
-    while progressed_at.elapsed() < progress.stall_timeout() {
+    while progressed_at.elapsed() < STALL_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         let survey = survey(&client, &nodes.nodes).await;
-        // A follower's view serves if the leader is out of reach, and only if it has a leader.
-        let follower = || survey.statuses().find(|status| status.leader.is_some());
-        let Some(status) = survey.leader().or_else(follower) else { continue };
-        if let Some(member) = newcomer.joining_in(status) {
-            // A voter that is being replaced may have the same address.
-            let is_member = |peer: &&PeerStatus| peer.address == member.address && !peer.voter;
-            if status.peers.iter().find(is_member).is_some_and(|peer| progress.advances_to(peer)) {
+        for peer in survey.leader().into_iter().flat_map(joining_peers) {
+            if new_members.entry(peer.address.clone()).or_default().advances_to(peer) {
                 progressed_at = Instant::now();
             }
-            last_seen = Some(member.clone());
-        } else if last_seen.as_ref().is_some_and(|member| is_cancelled(member, status)) {
-            return Ok(Ended::Cancelled);
-        } else if repeat().await {
-            return Ok(Ended::Completed);
         }
     }
-    // The first request has begun the change, whatever became of the later ones.
-    Err(UNFINISHED)
 }
 
-impl Newcomer<'_> {
-    fn joining_in<'s>(&self, status: &'s Status) -> Option<&'s MemberStatus> {
-        let is_meant = |member: &&MemberStatus| match self {
-            Self::At(address) => member.address == *address,
-            Self::Named(name) => member.name == *name,
-        };
-        let mut members = status.members.iter().filter(is_meant);
-        members.find(|member| member.role() == MemberRole::Joining || member.replaces.is_some())
-    }
-}
-
-/// Whether a member that was seen joining has been removed, or has lost its pending promotion.
-fn is_cancelled(joining: &MemberStatus, status: &Status) -> bool {
-    // A follower may not have received the member's addition yet.
-    if status.leader.as_ref() != Some(&status.id) {
-        return false;
-    }
-    match status.members.iter().find(|member| member.node == joining.node) {
-        Some(now) => joining.role() == MemberRole::Joining && now.role() == MemberRole::Learner,
-        None => true,
-    }
+fn joining_peers(leader: &Status) -> impl Iterator<Item = &PeerStatus> {
+    let is_joining = |address: &str| {
+        let mut members = leader.members.iter().filter(|member| member.address == address);
+        members.any(|member| member.role() == MemberRole::Joining || member.replaces.is_some())
+    };
+    // A voter that is being replaced may have the same address.
+    leader.peers.iter().filter(move |peer| !peer.voter && is_joining(&peer.address))
 }
 
 /// How far a new member has come.
@@ -135,7 +94,6 @@ fn is_cancelled(joining: &MemberStatus, status: &Status) -> bool {
 struct Progress {
     most_snapshot_bytes: u64,
     least_lag: Option<u64>,
-    needs_snapshot: bool,
 }
 
 impl Progress {
@@ -143,8 +101,6 @@ impl Progress {
     /// again does not count. Nor do new entries alone, which also reach a member whose promotion is
     /// blocked.
     fn advances_to(&mut self, peer: &PeerStatus) -> bool {
-        let has_entries = peer.matched.is_some_and(|matched| matched > 0);
-        self.needs_snapshot = peer.connected && (peer.transfer.is_some() || !has_entries);
         match (peer.transfer, peer.trails_by) {
             (Some(transfer), _) if transfer.kept > self.most_snapshot_bytes => {
                 self.most_snapshot_bytes = transfer.kept;
@@ -158,10 +114,6 @@ impl Progress {
             }
             _ => false,
         }
-    }
-
-    const fn stall_timeout(&self) -> Duration {
-        if self.needs_snapshot { SNAPSHOT_STALL_TIMEOUT } else { STALL_TIMEOUT }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Messages name the cause of a failure.
 
-use std::fs;
+use std::{fs, thread, time::Duration};
 
 use super::{discovery::status_until, findings::only};
 use crate::common::{Cluster, eventually, free_address, output_text, path, skiff, such_that};
@@ -96,9 +96,30 @@ fn a_waiting_addition_does_not_undo_its_cancellation() {
     let add = ["member", "add", cluster.address(1), "--nodes", cluster.address(0)];
     let mut adding = crate::common::Server::spawn(crate::common::command(&add));
     adding.wait_for_line("waiting: `n1` has received");
+    // The command's first request has ended by now, and its second one waits.
+    thread::sleep(Duration::from_secs(2));
     cluster.ok(&["member", "demote", "n1"]);
-    adding.wait_for_line("another request has cancelled the change");
+    // A command that repeated its request would do so within the default timeout.
+    thread::sleep(Duration::from_secs(4));
     assert!(cluster.ok(&["member", "list"]).contains("learner"));
+}
+
+#[test]
+fn a_replacement_without_a_timeout_waits_for_a_slow_learner() {
+    let mut cluster = Cluster::of(3);
+    cluster.serve(0, &["--bootstrap", "--log-keep=0,0B", "--snapshot-rate=64KiB"]);
+    cluster.serve(1, &["--no-bootstrap"]);
+    cluster.ok(&["member", "add", "--learner", cluster.address(1)]);
+    for key in 0..14 {
+        cluster.ok(&["put", &key.to_string(), &"v".repeat(30_000)]);
+    }
+    cluster.ok(&["snapshot", "take"]);
+    cluster.serve(2, &["--no-bootstrap"]);
+    let replace = ["member", "replace", "n1", cluster.address(2), "--nodes", cluster.address(0)];
+    let replaced = skiff(&replace);
+    assert!(replaced.status.success(), "{}", output_text(&replaced));
+    let members = Cluster::ok_at(cluster.address(0), &["member", "list"]);
+    assert!(members.contains("n2") && !members.contains("n1"), "{members}");
 }
 
 #[test]
