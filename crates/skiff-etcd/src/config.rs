@@ -53,8 +53,8 @@ pub struct Config {
     pub client_crl_file: Option<PathBuf>,
     /// Whether the common name of a client's certificate identifies a user. As in etcd, `true` also
     /// requires a certificate from every client, and `false` does not lift that requirement.
-    /// Default: common names identify users only with the cluster's own CA, and not in a store that
-    /// was [imported](crate::Import) from etcd.
+    /// Default: common names identify users unless there is a
+    /// [`trusted_ca_file`](Self::trusted_ca_file), or the store was [imported](crate::Import) from etcd.
     ///
     /// A store still counts as imported in its backups and on new members.
     ///
@@ -256,10 +256,8 @@ impl Config {
 
     /// Whether common names identify users. `None` leaves that to the store.
     pub(crate) fn takes_common_names(&self) -> Option<bool> {
-        // Such a CA may issue any name, even `root`, to clients that are meant to need a password.
-        let has_outside_ca =
-            self.trusted_ca_file.is_some() || self.tls.as_ref().is_some_and(Tls::names_hosts);
-        self.client_cert_auth.or_else(|| has_outside_ca.then_some(false))
+        // An outside CA may issue any name, even `root`, to clients that are meant to need a password.
+        self.client_cert_auth.or_else(|| self.trusted_ca_file.is_some().then_some(false))
     }
 
     /// Everything to listen on, which is at least one endpoint.

@@ -116,8 +116,8 @@ pub(crate) struct EtcdArgs {
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_crl_file: Option<PathBuf>,
     /// Require a certificate from every etcd client, and take its common name as a user. With
-    /// =false, a common name is never a user. Without this flag, a common name is a user only
-    /// with the CA of --tls, and not in a store that was imported from etcd
+    /// =false, a common name is never a user. Without this flag, a common name is a user unless
+    /// --trusted-ca-file is set, or the store was imported from etcd
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(help_heading = SECURITY, hide_short_help = true)]
     client_cert_auth: Option<bool>,

@@ -48,7 +48,7 @@ fn set_tls(input: &Input, listen: &Value, out: &mut Translation) -> Result<(), F
     }
     out.copy(input, &HANDSHAKE);
     out.copy(input, &ADMISSION);
-    // Always pass it: without the option, `skiff serve` takes common names as users.
+    // Always pass it: without the option, `skiff serve` may take common names as users.
     let authenticates = input.get_or("client-cert-auth", "false");
     out.set("client-cert-auth", authenticates.with(authenticates.boolean()?));
     Ok(())
