@@ -6,6 +6,9 @@
 //! command is *strict* if every member is recorded with the reader's version. The leader
 //! [keeps](crate::apply::fields) that record true for the commands that it appends.
 //!
+//! Such a command is also strict for an older reader, which was rolled back or added later. The
+//! command may have required the newer version, and only its fields can show that to the reader.
+//!
 //! Below feature level 8, nothing is strict, so the data of earlier releases keeps its meaning.
 
 use bytes::Bytes;
@@ -49,7 +52,7 @@ impl Strictness {
     }
 
     pub(super) fn adopt(&mut self, members: &Membership) {
-        self.is_strict = strict_version(members) == Some(self.version);
+        self.is_strict = strict_version(members).is_some_and(|all| all >= self.version);
     }
 
     pub(super) fn pass(&mut self, entry: &Entry) {

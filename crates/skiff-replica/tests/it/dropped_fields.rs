@@ -51,6 +51,20 @@ fn commands_are_strict_from_one_entry_on_however_they_are_batched() {
     }
 }
 
+/// The program was rolled back, or was added to the cluster with an older version.
+#[test]
+fn a_program_older_than_all_members_stops_at_a_new_field() {
+    for (versions, stops) in [([3, 3], true), ([2, 3], false)] {
+        let entries = vec![
+            entry(1, Payload::Membership(members(8, versions).into())),
+            entry(2, Payload::Command(with_field())),
+        ];
+        let mut applier = Applier::new(NoFields {});
+        let applied = applier.apply(&Apply { entries, tokens: Vec::new() }, &mut Vec::new());
+        assert_eq!(applied.is_err(), stops, "{versions:?}");
+    }
+}
+
 #[test]
 fn a_snapshot_is_strict_from_level_8_on_and_passes_its_membership_on() {
     for (level, version, is_strict) in [(7, 2, false), (8, 1, false), (8, 2, true)] {
